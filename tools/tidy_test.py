@@ -351,7 +351,7 @@ class Tidy(unittest.TestCase):
                          ["docs/formats/README.md:1: b.md is not in the list [links]"])
 
     def test_each_mutant_has_a_row_and_each_row_a_mutant(self):
-        rows = LICENCE + "constexpr MutantRow kTable[] = {\n    {\"votes_twice\", \"a\"},\n};\n"
+        rows = LICENCE + "constexpr MutantSpec kTable[] = {\n    {\"votes_twice\", \"a\"},\n};\n"
         tree = {"ARCHITECTURE.md": TABLE + "| `programs/sim` | | | | |\n",
                 "programs/sim/mutants.cc": rows}
         code = LICENCE + "// See MUTANT(name).\nbool f() { return MUTANT(votes_twice); }\n"
@@ -378,7 +378,7 @@ class Tidy(unittest.TestCase):
             ("src/node/node_test.cc", '#include "service/lock/state.h"', False),
             ("src/service/lock/api/http.cc", '#include "service/lock/state.h"', False),
             ("src/server/all_services.cc", '#include "service/lock/state.h"', False),
-            ("src/server/console/busy_locks.cc", '#include "service/lock/state.h"', False),
+            ("src/server/console/busy_locks_handler.cc", '#include "service/lock/state.h"', False),
             ("src/server/console/sampler.cc", '#include "service/lock/state.h"', True),
             ("src/cli/lock.cc", '#include "service/lock/state.h"', True),
         ]

@@ -39,10 +39,10 @@ class MultiRegionBench {
   void writes_and_failover() {
     time(millis_row("write", "SET at the leader", HUGE_VAL), store_.leader(),
          {"SET", "key", "value"});
-    Workload workload = set_workload();
+    RespWorkload workload = set_workload();
     workload.clients = arguments_.sized(256, 256, 4);
-    Contender contender = side_of(store_, workload);
-    const LoopResult ran =
+    ComparedServer contender = side_of(store_, workload);
+    const LoadRunResult ran =
         run_closed_loop({store_.leader()}, workload.clients,
                         {.seconds = arguments_.sized(5.0, 1, 0.01)}, *contender.conversation);
     add({"rate", "SET of 256 clients", ran.per_second(), "/s", HUGE_VAL, BetterDirection::kHigher,

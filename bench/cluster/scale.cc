@@ -27,9 +27,9 @@ namespace quorate::bench {
 namespace {
 
 // Sends the commands that a function generates, and accepts any response except an error.
-class GeneratedRequests final : public LoadGenerator {
+class CallbackLoadGenerator final : public LoadGenerator {
  public:
-  GeneratedRequests(uint32_t pipeline, std::function<Words(size_t client)> make)
+  CallbackLoadGenerator(uint32_t pipeline, std::function<Words(size_t client)> make)
       : pipeline_(pipeline), make_(std::move(make)) {}
 
   std::string_view next(size_t client) override {
@@ -39,15 +39,15 @@ class GeneratedRequests final : public LoadGenerator {
     }
     return request_;
   }
-  ResponseStatus read_response(size_t, std::string_view answer) override {
+  ResponseParseStatus read_response(size_t, std::string_view answer) override {
     for (uint32_t left = pipeline_; left > 0; --left) {
       const size_t size = resp_size(answer);
       if (size == 0 || answer[0] == '-') {
-        return size == 0 ? ResponseStatus::kPart : ResponseStatus::kWrong;
+        return size == 0 ? ResponseParseStatus::kPart : ResponseParseStatus::kWrong;
       }
       answer.remove_prefix(size);
     }
-    return ResponseStatus::kWhole;
+    return ResponseParseStatus::kWhole;
   }
 
  private:
@@ -127,14 +127,14 @@ class ScalingBench {
     const std::string value(100, 'x');
     std::string written = "cached";
     RedisClient(store_.leader()).ask({"CACHE.PUT", "default", written, value});
-    GeneratedRequests requests(1, [&](size_t) {
+    CallbackLoadGenerator requests(1, [&](size_t) {
       const std::string key = "cached" + std::to_string(keys.draw(prng_));
       if (prng_.bernoulli(4, 5)) {
         return Words{"CACHE.GET", "default", key};
       }
       return Words{"CACHE.PUT", "default", written = key, value};
     });
-    const LoopResult ran = run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
+    const LoadRunResult ran = run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
     return {ran.operations, ran.seconds, read_back_of(written, value)};
   }
 
@@ -154,12 +154,12 @@ class ScalingBench {
     }
     const std::string value = std::string(90, 'x') + std::to_string(prng_.below(1'000'000'000));
     std::string written;
-    GeneratedRequests requests(kPipeline, [&](size_t client) {
+    CallbackLoadGenerator requests(kPipeline, [&](size_t client) {
       written = tags[client % groups_] + std::to_string(prng_.below(2'000));
       return Words{"SET", written, value};
     });
     const auto clients = static_cast<uint32_t>(8 * groups_ * store_.ports().size() / 3);
-    const LoopResult ran = run_closed_loop(leaders, clients, {.seconds = seconds_}, requests);
+    const LoadRunResult ran = run_closed_loop(leaders, clients, {.seconds = seconds_}, requests);
     return {ran.operations * kPipeline, ran.seconds, read_back_of(written, value)};
   }
 

@@ -157,7 +157,7 @@ class ServicesBench {
     // find_written() needs at least one write to verify.
     const RunLength length = arguments_.smallest ? RunLength{200, HUGE_VAL, per_second}
                                                  : RunLength{UINT64_MAX, seconds_, per_second};
-    const LoopResult ran = run_closed_loop(ports_, kCacheClients, length, cache_);
+    const LoadRunResult ran = run_closed_loop(ports_, kCacheClients, length, cache_);
     return {ran.operations,
             ran.seconds,
             ran.took,
@@ -176,7 +176,8 @@ class ServicesBench {
                           const std::function<std::string(const std::string& number)>& make) {
       uint64_t number = 0;
       HttpLoadGenerator client(1, [&](size_t) { return make(std::to_string(number++)); });
-      const LoopResult ran = run_closed_loop({QuorateStore::http_of(port)}, 1, {requests}, client);
+      const LoadRunResult ran =
+          run_closed_loop({QuorateStore::http_of(port)}, 1, {requests}, client);
       report_.add_values(id_ + "stage", "one client, mean", {{name, mean_millis(ran.took), "ms"}},
                          {"responses with status 200", ran.operations, requests});
     };

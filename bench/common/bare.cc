@@ -24,9 +24,9 @@ constexpr size_t kAnswer = 128;
 
 // A log file that is filled with zeros in advance. Later writes only overwrite existing blocks, so
 // fdatasync has no file system metadata to write.
-class Log {
+class PreallocatedLogFile {
  public:
-  Log(const std::string& path, size_t bytes)
+  PreallocatedLogFile(const std::string& path, size_t bytes)
       : fd_(open(path.c_str(), O_CREAT | O_RDWR | O_TRUNC, 0600)),
         data_((bytes + kBlock - 1) / kBlock * kBlock, 'x') {
     const std::string zeros(1 << 20, '\0');
@@ -36,9 +36,9 @@ class Log {
     ok_ = ok_ && fsync(fd_) == 0;
     unlink(path.c_str());
   }
-  ~Log() { close(fd_); }
-  Log(const Log&) = delete;
-  Log& operator=(const Log&) = delete;
+  ~PreallocatedLogFile() { close(fd_); }
+  PreallocatedLogFile(const PreallocatedLogFile&) = delete;
+  PreallocatedLogFile& operator=(const PreallocatedLogFile&) = delete;
 
   bool write_and_sync() {
     const auto size = static_cast<off_t>(data_.size());
@@ -64,7 +64,7 @@ bool receive(int fd, std::string& message) {
 }
 
 void follow(const std::string& path, uint16_t port, size_t bytes) {
-  Log log(path, bytes);
+  PreallocatedLogFile log(path, bytes);
   std::string message(bytes, '\0');
   const std::string answer(kAnswer, '\0');
   const int fd = connect_to(port);
@@ -76,7 +76,8 @@ void follow(const std::string& path, uint16_t port, size_t bytes) {
 // Runs one replication round. Like a Raft leader of three nodes, it waits for only one follower;
 // the other's response is read in a later round. `owed` counts each follower's outstanding
 // responses.
-bool lead_round(const int followers[2], int owed[2], const std::string& message, Log& log) {
+bool lead_round(const int followers[2], int owed[2], const std::string& message,
+                PreallocatedLogFile& log) {
   std::string answer(kAnswer, '\0');
   for (int i = 0; i < 2; ++i) {
     if (!send_all(followers[i], message)) {
@@ -108,7 +109,7 @@ bool lead_round(const int followers[2], int owed[2], const std::string& message,
 
 }  // namespace
 
-Latency latency_of(std::vector<double> micros) {
+LatencyPercentiles latency_of(std::vector<double> micros) {
   if (micros.empty()) {
     return {};
   }
@@ -118,8 +119,8 @@ Latency latency_of(std::vector<double> micros) {
           micros[micros.size() * 999 / 1'000], sum / static_cast<double>(micros.size())};
 }
 
-Latency measure_bare_sync(const std::string& directory, int rounds) {
-  Log log(directory + "/bare-sync", kBlock);
+LatencyPercentiles measure_bare_sync(const std::string& directory, int rounds) {
+  PreallocatedLogFile log(directory + "/bare-sync", kBlock);
   std::vector<double> micros;
   for (int i = 0; i < rounds; ++i) {
     const Time::time_point begun = Time::now();
@@ -131,7 +132,7 @@ Latency measure_bare_sync(const std::string& directory, int rounds) {
   return latency_of(std::move(micros));
 }
 
-Latency measure_bare_round(const std::string& directory, int rounds, size_t bytes) {
+LatencyPercentiles measure_bare_round(const std::string& directory, int rounds, size_t bytes) {
   const auto [listener, port] = listen_anywhere();
   pid_t children[2];
   int followers[2];
@@ -152,7 +153,7 @@ Latency measure_bare_round(const std::string& directory, int rounds, size_t byte
   close(listener);
   std::vector<double> micros;
   {
-    Log log(directory + "/bare-leader", bytes);
+    PreallocatedLogFile log(directory + "/bare-leader", bytes);
     const std::string message(bytes, '\0');
     int owed[2] = {0, 0};
     for (int i = 0; i < rounds; ++i) {

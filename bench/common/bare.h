@@ -14,7 +14,7 @@
 
 namespace quorate::bench {
 
-struct Latency {
+struct LatencyPercentiles {
   double p50_us = 0;
   double p99_us = 0;
   double p999_us = 0;
@@ -23,9 +23,9 @@ struct Latency {
 
 // Each function repeats its measurement `rounds` times. It returns all zeros if a round fails.
 // REQUIRES: `directory` exists and is writable.
-[[nodiscard]] Latency measure_bare_sync(const std::string& directory, int rounds);
-[[nodiscard]] Latency measure_bare_round(const std::string& directory, int rounds,
-                                         size_t bytes = 128);
-[[nodiscard]] Latency latency_of(std::vector<double> micros);
+[[nodiscard]] LatencyPercentiles measure_bare_sync(const std::string& directory, int rounds);
+[[nodiscard]] LatencyPercentiles measure_bare_round(const std::string& directory, int rounds,
+                                                    size_t bytes = 128);
+[[nodiscard]] LatencyPercentiles latency_of(std::vector<double> micros);
 
 }  // namespace quorate::bench

@@ -9,8 +9,8 @@
 
 namespace quorate::bench {
 
-// The entry point of "quorate-bench node ...", the command with which Child (load.h) starts a node
-// in a subprocess. The process runs until it is killed or its parent dies.
+// The entry point of "quorate-bench node ...", the command with which NodeProcess (load.h) starts a
+// node in a subprocess. The process runs until it is killed or its parent dies.
 [[nodiscard]] int node_main(int argc, char** argv);
 
 [[nodiscard]] int run_core(const Arguments& arguments);

@@ -20,17 +20,17 @@ inline constexpr size_t kCachedKeys = 10'000;
 inline constexpr uint64_t kReadsPercent = 80;
 inline constexpr size_t kPaddingBytes = 100;
 
-inline LoadGenerator::ResponseStatus parse_http_response(std::string_view answer,
-                                                         std::string_view& body) {
+inline LoadGenerator::ResponseParseStatus parse_http_response(std::string_view answer,
+                                                              std::string_view& body) {
   if (http_size(answer) == 0) {
-    return LoadGenerator::ResponseStatus::kPart;
+    return LoadGenerator::ResponseParseStatus::kPart;
   }
   const bool is_found = answer.starts_with("HTTP/1.1 200");
   body = is_found ? http_body(answer) : std::string_view();
   if (is_found || answer.starts_with("HTTP/1.1 404")) {
-    return LoadGenerator::ResponseStatus::kWhole;
+    return LoadGenerator::ResponseParseStatus::kWhole;
   }
-  return LoadGenerator::ResponseStatus::kWrong;
+  return LoadGenerator::ResponseParseStatus::kWrong;
 }
 
 // A read/write workload that detects stale reads. Writes are numbered, and each value starts with
@@ -91,10 +91,10 @@ class CacheLoad final : public LoadGenerator {
     return request_;
   }
 
-  ResponseStatus read_response(size_t client, std::string_view answer) override {
+  ResponseParseStatus read_response(size_t client, std::string_view answer) override {
     std::string_view body;
-    const ResponseStatus heard = parse_http_response(answer, body);
-    if (heard != ResponseStatus::kWhole) {
+    const ResponseParseStatus heard = parse_http_response(answer, body);
+    if (heard != ResponseParseStatus::kWhole) {
       return heard;
     }
     PendingRequest& question = asked_[client];

@@ -208,7 +208,7 @@ class ClosedLoop {
   ClosedLoop(const ClosedLoop&) = delete;
   ClosedLoop& operator=(const ClosedLoop&) = delete;
 
-  LoopResult run() {
+  LoadRunResult run() {
     begun_ = heard_at_ = Time::now();
     for (size_t n = 0; n < answers_.size(); ++n) {
       go_on(n, begun_);
@@ -255,9 +255,9 @@ class ClosedLoop {
     std::string& answer = answers_[n];
     answer.append(bytes);
     switch (generator_.read_response(n, answer)) {
-      case LoadGenerator::ResponseStatus::kPart: return;
-      case LoadGenerator::ResponseStatus::kWhole: break;
-      case LoadGenerator::ResponseStatus::kWrong:
+      case LoadGenerator::ResponseParseStatus::kPart: return;
+      case LoadGenerator::ResponseParseStatus::kWhole: break;
+      case LoadGenerator::ResponseParseStatus::kWrong:
         fail("a client got an unexpected response: " + answer);
     }
     answer.clear();
@@ -273,16 +273,16 @@ class ClosedLoop {
   std::vector<Time::time_point> sent_at_;
   std::unique_ptr<SocketDriver> traffic_;
   const RunLength length_;
-  FixedRate rate_;
+  FixedRatePacer rate_;
   Time::time_point begun_;
   Time::time_point heard_at_;
   uint64_t sent_ = 0;
-  LoopResult ran_;
+  LoadRunResult ran_;
 };
 
 }  // namespace
 
-std::chrono::nanoseconds FixedRate::send_due(
+std::chrono::nanoseconds FixedRatePacer::send_due(
     std::chrono::nanoseconds wait_max,
     const std::function<void(size_t client, Time::time_point due)>& send) {
   while (!idle_.empty()) {
@@ -300,8 +300,8 @@ std::chrono::nanoseconds FixedRate::send_due(
   return wait_max;
 }
 
-LoopResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength length,
-                           LoadGenerator& generator) {
+LoadRunResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients,
+                              RunLength length, LoadGenerator& generator) {
   return ClosedLoop(ports, clients, length, generator).run();
 }
 

@@ -20,7 +20,7 @@ namespace quorate::bench {
 // Generates the requests of all clients and checks the responses.
 class LoadGenerator {
  public:
-  enum class ResponseStatus : uint8_t {
+  enum class ResponseParseStatus : uint8_t {
     kPart,   // the response is incomplete
     kWhole,  // the request succeeded
     kWrong,  // an error or an invalid response
@@ -33,21 +33,22 @@ class LoadGenerator {
   // Checks the response to the request of `client`. `answer` has all bytes received since that
   // request. If the result is kPart (incomplete), this is called again when more bytes have
   // arrived.
-  [[nodiscard]] virtual ResponseStatus read_response(size_t client, std::string_view answer) = 0;
+  [[nodiscard]] virtual ResponseParseStatus read_response(size_t client,
+                                                          std::string_view answer) = 0;
 };
 
 // The length of a run. The clients stop sending when either limit is reached.
 struct RunLength {
   uint64_t operations = UINT64_MAX;
   double seconds = HUGE_VAL;
-  double per_second = 0;  // if not zero, requests are sent at this FixedRate
+  double per_second = 0;  // if not zero, requests are sent at this FixedRatePacer
 };
 
 // Hands requests to idle clients at a fixed rate. If no client is idle, the request is sent late.
 // To include that delay, the caller must measure latency from the request's scheduled send time.
-class FixedRate {
+class FixedRatePacer {
  public:
-  explicit FixedRate(double per_second) : per_second_(per_second) {}
+  explicit FixedRatePacer(double per_second) : per_second_(per_second) {}
   void add_idle(size_t client) { idle_.push_back(client); }
   // Calls `send` for each request that is due. Returns how long the caller may wait for responses
   // before it calls again, which is at most `wait_max`.
@@ -62,7 +63,7 @@ class FixedRate {
   Time::time_point due_ = {};  // zero until the first request
 };
 
-struct LoopResult {
+struct LoadRunResult {
   uint64_t operations = 0;  // completed requests; a run waits for all that it has sent
   double seconds = 0;
   Histogram took;  // latency of each request, in nanoseconds
@@ -72,7 +73,7 @@ struct LoopResult {
 
 // Runs the clients, and returns once all requests have been answered. An error response or a lost
 // connection aborts the benchmark. Client n connects to ports[n % ports.size()].
-LoopResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength length,
-                           LoadGenerator& generator);
+LoadRunResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients,
+                              RunLength length, LoadGenerator& generator);
 
 }  // namespace quorate::bench

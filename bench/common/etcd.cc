@@ -168,12 +168,12 @@ class GrpcLoadGenerator final : public LoadGenerator {
     const auto [method, message] = make_(client);
     return channels_[client].call(method, message);
   }
-  ResponseStatus read_response(size_t client, std::string_view answer) override {
+  ResponseParseStatus read_response(size_t client, std::string_view answer) override {
     const std::optional<std::string> message = channels_[client].read_response(answer);
     if (message) {
       take_(client, *message);
     }
-    return message ? ResponseStatus::kWhole : ResponseStatus::kPart;
+    return message ? ResponseParseStatus::kWhole : ResponseParseStatus::kPart;
   }
 
  private:
@@ -239,7 +239,7 @@ uint16_t EtcdStore::leader() const {
   fail("etcd has no leader");
 }
 
-Contender etcd_puts(const EtcdStore& store, uint32_t clients) {
+ComparedServer etcd_puts(const EtcdStore& store, uint32_t clients) {
   const auto put = [value = proto_field(2, std::string(100, 'x')),
                     asked = uint64_t{0}](size_t) mutable {
     return GrpcLoadGenerator::Call(
@@ -256,7 +256,7 @@ Contender etcd_puts(const EtcdStore& store, uint32_t clients) {
 
 // In etcd, a lock writes a key and an unlock deletes it. Each request therefore creates one
 // revision, which is how the check below counts the requests that took effect.
-Contender etcd_locks(const EtcdStore& store, uint32_t clients) {
+ComparedServer etcd_locks(const EtcdStore& store, uint32_t clients) {
   const uint16_t port = store.leader();
   for (uint64_t lease = 1; lease <= clients; ++lease) {
     (void)ask_etcd(port, "Lease/LeaseGrant", proto_field(1, 3'600) + proto_field(2, lease));

@@ -19,8 +19,8 @@ class EtcdStore final : public StoreUnderTest {
 };
 
 // Returns a workload of etcd puts, with the same keys and values as set_workload() uses for SET.
-[[nodiscard]] Contender etcd_puts(const EtcdStore& store, uint32_t clients);
+[[nodiscard]] ComparedServer etcd_puts(const EtcdStore& store, uint32_t clients);
 // Returns a workload in which each client locks and unlocks its own lock, under its own lease.
-[[nodiscard]] Contender etcd_locks(const EtcdStore& store, uint32_t clients);
+[[nodiscard]] ComparedServer etcd_locks(const EtcdStore& store, uint32_t clients);
 
 }  // namespace quorate::bench

@@ -78,11 +78,12 @@ uint64_t json_number(const std::string& json, const std::string& field) {
   return std::strtoull(json.c_str() + at + field.size() + 3, nullptr, 10);
 }
 
-LoadGenerator::ResponseStatus HttpLoadGenerator::read_response(size_t, std::string_view answer) {
+LoadGenerator::ResponseParseStatus HttpLoadGenerator::read_response(size_t,
+                                                                    std::string_view answer) {
   if (http_size(answer) == 0) {
-    return ResponseStatus::kPart;
+    return ResponseParseStatus::kPart;
   }
-  return answer.starts_with(kGood) ? ResponseStatus::kWhole : ResponseStatus::kWrong;
+  return answer.starts_with(kGood) ? ResponseParseStatus::kWhole : ResponseParseStatus::kWrong;
 }
 
 }  // namespace quorate::bench

@@ -36,7 +36,7 @@ class HttpLoadGenerator final : public LoadGenerator {
     asked_[client] = make_(client);
     return asked_[client];
   }
-  [[nodiscard]] ResponseStatus read_response(size_t client, std::string_view answer) override;
+  [[nodiscard]] ResponseParseStatus read_response(size_t client, std::string_view answer) override;
 
  private:
   const Make make_;

@@ -37,7 +37,7 @@ uint16_t take_ports() {
   fail("all ports are in use by other benchmark processes");
 }
 
-Listener listen_anywhere(int flags) {
+LoopbackListener listen_anywhere(int flags) {
   const int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | flags, 0);
   sockaddr_in address{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
   socklen_t size = sizeof(address);

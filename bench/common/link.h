@@ -18,11 +18,11 @@ namespace quorate::bench {
 // after kTimeoutSeconds.
 [[nodiscard]] int connect_to(uint16_t port);
 // A socket that listens on a free loopback port. `flags` are passed to socket().
-struct Listener {
+struct LoopbackListener {
   int descriptor;
   uint16_t port;
 };
-[[nodiscard]] Listener listen_anywhere(int flags = 0);
+[[nodiscard]] LoopbackListener listen_anywhere(int flags = 0);
 [[nodiscard]] bool send_all(int descriptor, std::string_view bytes);
 // Blocks until bytes arrive, and appends them to `heard`. Returns false if the connection is lost
 // or the read times out.

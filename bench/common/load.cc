@@ -83,7 +83,7 @@ InProcessHost::InProcessHost(const HostOptions& options)
   if (options.places) {
     node::PlacementOptions placing;
     placing.self = {address_of(options, options.id), "", ""};
-    placement = std::make_unique<node::Placement>(*node, clock, loop, placing);
+    placement = std::make_unique<node::PlacementDriver>(*node, clock, loop, placing);
   }
   for (uint32_t n = 1; n <= options.known; ++n) {
     if (n != options.id && options.members == 0) {
@@ -150,7 +150,7 @@ bool InProcessHost::leads_all() {
   return all;
 }
 
-void Child::start() { program_.emplace(arguments_of(options_), ""); }
+void NodeProcess::start() { program_.emplace(arguments_of(options_), ""); }
 
 int node_main(int argc, char** argv) {
   if (argc < kNodeArguments) {
@@ -183,9 +183,9 @@ namespace {
 using kv::Put;
 using kv::PutMany;
 
-class Clients {
+class InProcessClients {
  public:
-  Clients(InProcessHost& host, const LoadOptions& options)
+  InProcessClients(InProcessHost& host, const LoadOptions& options)
       : host_(host),
         options_(options),
         value_(options.value_bytes, 'v'),
@@ -331,9 +331,9 @@ WorkloadEvidence find_keys(InProcessHost& host, const std::vector<StoredKey>& ke
   return {"keys read back", found, keys.size()};
 }
 
-LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration duration) {
+LoadResult run_load(LeaderHostedCluster& cluster, const LoadOptions& options, Duration duration) {
   InProcessHost& host = cluster.host();
-  Clients clients(host, options);
+  InProcessClients clients(host, options);
   clients.start();
   host.run_for(duration / 5);
   clients.measure(true);
@@ -353,7 +353,7 @@ LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration durat
   return result;
 }
 
-Cluster::Cluster(const HostOptions& options, uint32_t members) {
+LeaderHostedCluster::LeaderHostedCluster(const HostOptions& options, uint32_t members) {
   HostOptions own = options;
   own.members = members;
   own.known = members;
@@ -361,7 +361,7 @@ Cluster::Cluster(const HostOptions& options, uint32_t members) {
     HostOptions other = own;
     other.id = n;
     other.prefer = 1;
-    children_.push_back(std::make_unique<Child>(other));
+    children_.push_back(std::make_unique<NodeProcess>(other));
   }
   own.id = 1;
   own.priority = 10;
@@ -374,7 +374,7 @@ Cluster::Cluster(const HostOptions& options, uint32_t members) {
       Duration::seconds(20));
 }
 
-bool Cluster::settled(const std::string& directory, uint32_t members) {
+bool LeaderHostedCluster::settled(const std::string& directory, uint32_t members) {
   for (uint32_t n = 1; n <= members; ++n) {
     const std::string spare = directory + "/" + std::to_string(n) + "/wal/spare-2";
     if (!std::filesystem::exists(spare)) {
@@ -384,9 +384,9 @@ bool Cluster::settled(const std::string& directory, uint32_t members) {
   return true;
 }
 
-double Cluster::cpu_seconds() const {
+double LeaderHostedCluster::cpu_seconds() const {
   double total = cpu_seconds_of(getpid());
-  for (const std::unique_ptr<Child>& child : children_) {
+  for (const std::unique_ptr<NodeProcess>& child : children_) {
     total += child->cpu_seconds();
   }
   return total;

@@ -40,9 +40,9 @@ struct HostOptions {
   int64_t spin_us = 200;
   int64_t snapshot_mb = 64;
   bool is_smallest = false;  // for a smoke test: no busy polling, long election timeouts
-  uint32_t prefer = 0;       // a Child hands its leaderships to this node; 0: it keeps them
-  // If true, Cluster's constructor waits until the nodes have preallocated their spare WAL
-  // segments, so that this disk traffic does not disturb the measurement.
+  uint32_t prefer = 0;       // a NodeProcess hands its leaderships to this node; 0: it keeps them
+  // If true, LeaderHostedCluster's constructor waits until the nodes have preallocated their spare
+  // WAL segments, so that this disk traffic does not disturb the measurement.
   bool waits_for_spares = true;
   bool places = false;  // run automatic replica placement, as a real server does
   bool syncs = true;    // false: like storage.sync = never
@@ -73,7 +73,7 @@ class InProcessHost {
   std::unique_ptr<os::Net> net;
   state::Registry registry;
   std::unique_ptr<node::Node> node;
-  std::unique_ptr<node::Placement> placement;  // null unless HostOptions::places
+  std::unique_ptr<node::PlacementDriver> placement;  // null unless HostOptions::places
 
  private:
   [[nodiscard]] node::Options node_options(const HostOptions& options) const;
@@ -81,9 +81,9 @@ class InProcessHost {
 
 // A node that runs in a child process. The process is killed when this object is destroyed or the
 // parent process dies.
-class Child {
+class NodeProcess {
  public:
-  explicit Child(const HostOptions& options) : options_(options) { start(); }
+  explicit NodeProcess(const HostOptions& options) : options_(options) { start(); }
 
   void start();
   void kill() { program_.reset(); }
@@ -118,7 +118,7 @@ struct LoadResult {
   [[nodiscard]] std::string note() const;
 };
 
-class Cluster;
+class LeaderHostedCluster;
 
 // Fails the run if a write has failed or was rejected.
 void require_done(const Status& status, std::string_view answer);
@@ -133,13 +133,14 @@ struct StoredKey {
 
 // Warms up for a fifth of `duration`, measures for `duration`, and waits for the requests in
 // flight. Finally reads back the last key that each client wrote.
-[[nodiscard]] LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration duration);
+[[nodiscard]] LoadResult run_load(LeaderHostedCluster& cluster, const LoadOptions& options,
+                                  Duration duration);
 
 // A cluster whose benchmark clients run inside the leader's process. Node 1 runs in this process
 // and leads every group. The other nodes are child processes.
-class Cluster {
+class LeaderHostedCluster {
  public:
-  Cluster(const HostOptions& options, uint32_t members);
+  LeaderHostedCluster(const HostOptions& options, uint32_t members);
   [[nodiscard]] InProcessHost& host() { return *host_; }
   [[nodiscard]] double cpu_seconds() const;
 
@@ -147,7 +148,7 @@ class Cluster {
   // Returns true once every node has preallocated its spare WAL segments.
   [[nodiscard]] static bool settled(const std::string& directory, uint32_t members);
 
-  std::vector<std::unique_ptr<Child>> children_;
+  std::vector<std::unique_ptr<NodeProcess>> children_;
   std::unique_ptr<InProcessHost> host_;
 };
 

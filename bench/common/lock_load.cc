@@ -39,7 +39,7 @@ struct LockedResource {
   Time::time_point released = {};  // time of the last release
 };
 
-struct Worker {
+struct LockClient {
   int descriptor = -1;
   size_t port = 0;  // index into the ports
   uint32_t number = 0;
@@ -54,7 +54,7 @@ struct Worker {
 };
 
 // A scheduled release: worker `number` releases its lock at the time `until`. The release is
-// skipped if `life` no longer equals Worker::life, which grows whenever the worker takes a new
+// skipped if `life` no longer equals LockClient::life, which grows whenever the worker takes a new
 // owner name.
 struct ScheduledRelease {
   uint32_t number;
@@ -67,7 +67,7 @@ class LockLoad {
   explicit LockLoad(const LockLoadOptions& options)
       : options_(options), prng_(options.clients * 7919 + 1), resources_(options.resources) {
     for (uint32_t number = 0; number < options.clients; ++number) {
-      Worker worker;
+      LockClient worker;
       worker.number = number;
       worker.port = number % options.ports.size();
       workers_.push_back(std::move(worker));
@@ -88,7 +88,7 @@ class LockLoad {
     }
     run_until(options_.seconds);
     result_.seconds = seconds_between(begun_, Time::now());
-    for (Worker& worker : workers_) {
+    for (LockClient& worker : workers_) {
       drop(worker);
     }
     close(ready_);
@@ -119,7 +119,7 @@ class LockLoad {
     const timespec timeout{0, wait.count()};
     const int count = epoll_pwait2(ready_, events.data(), kEventsMax, &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
-      Worker& worker = workers_[events[static_cast<size_t>(at)].data.u32];
+      LockClient& worker = workers_[events[static_cast<size_t>(at)].data.u32];
       if (worker.descriptor >= 0) {
         read(worker);
       }
@@ -135,7 +135,7 @@ class LockLoad {
     while (!inside_.empty() && inside_.front().until <= now) {
       const ScheduledRelease stay = inside_.front();
       inside_.pop_front();
-      Worker& worker = workers_[stay.number];
+      LockClient& worker = workers_[stay.number];
       if (worker.inside && worker.life == stay.life) {
         release(worker);
       }
@@ -154,7 +154,7 @@ class LockLoad {
     }
   }
 
-  void begin(Worker& worker) {
+  void begin(LockClient& worker) {
     worker.descriptor = connect_to(options_.ports[worker.port]);
     if (worker.descriptor < 0) {
       note_error("a client cannot connect");
@@ -169,7 +169,7 @@ class LockLoad {
     worker.heard.clear();
     acquire(worker);
   }
-  void move_on(Worker& worker) {
+  void move_on(LockClient& worker) {
     worker.port = (worker.port + 1) % options_.ports.size();
     worker.reconnect_at = Time::now() + kReconnectPause;
     lost_.push_back(worker.number);
@@ -177,7 +177,7 @@ class LockLoad {
   // Closes the worker's connection. On the server, the worker keeps its lock until its lease
   // expires. The mutual exclusion check cannot know when that happens, so it stops counting the
   // worker as a holder now.
-  void drop(Worker& worker) {
+  void drop(LockClient& worker) {
     if (worker.descriptor >= 0) {
       close(worker.descriptor);
       worker.descriptor = -1;
@@ -185,27 +185,27 @@ class LockLoad {
     leave(worker);
   }
 
-  [[nodiscard]] std::string owner_of(const Worker& worker) const {
+  [[nodiscard]] std::string owner_of(const LockClient& worker) const {
     return options_.name + "-" + std::to_string(worker.number) + "-" + std::to_string(worker.life);
   }
-  [[nodiscard]] std::string name_of(const Worker& worker) const {
+  [[nodiscard]] std::string name_of(const LockClient& worker) const {
     return options_.name + "-" + std::to_string(worker.resource);
   }
-  [[nodiscard]] std::string domain_of(const Worker& worker) const {
+  [[nodiscard]] std::string domain_of(const LockClient& worker) const {
     if (options_.domains == 1) {
       return "";
     }
     return " DOMAIN " + std::to_string(worker.resource % options_.domains);
   }
 
-  void acquire(Worker& worker) {
+  void acquire(LockClient& worker) {
     if (options_.per_second > 0) {
       rate_.add_idle(worker.number);
     } else {
       send_acquire(worker);
     }
   }
-  void send_acquire(Worker& worker) {
+  void send_acquire(LockClient& worker) {
     worker.releasing = false;
     worker.shared = prng_.below(100) < options_.shared_percent;
     if (options_.own_resource) {
@@ -226,7 +226,7 @@ class LockLoad {
   }
   // The worker must stop counting as a holder before it sends the release. Otherwise the grant to
   // the next holder could arrive first, and would look like a violation of mutual exclusion.
-  void release(Worker& worker) {
+  void release(LockClient& worker) {
     leave(worker);
     resources_[worker.resource].released = Time::now();
     worker.releasing = true;
@@ -238,19 +238,19 @@ class LockLoad {
                                R"({"owner":")" + owner_of(worker) + "\"}"));
     }
   }
-  void say(Worker& worker, const std::string& bytes) {
+  void say(LockClient& worker, const std::string& bytes) {
     worker.sent = Time::now();
     if (!send_all(worker.descriptor, bytes)) {
       lose(worker);
     }
   }
-  void lose(Worker& worker) {
+  void lose(LockClient& worker) {
     note_error("a client has lost its connection");
     drop(worker);
     move_on(worker);
   }
 
-  void read(Worker& worker) {
+  void read(LockClient& worker) {
     if (!read_more(worker.descriptor, worker.heard)) {
       lose(worker);
       return;
@@ -263,7 +263,7 @@ class LockLoad {
     }
   }
 
-  void handle_response(Worker& worker, const std::string& answer) {
+  void handle_response(LockClient& worker, const std::string& answer) {
     const Time::time_point now = Time::now();
     const uint64_t took = nanos_between(worker.sent, now);
     if (!is_good(options_.protocol, answer)) {
@@ -283,14 +283,14 @@ class LockLoad {
   }
   // Handles an error response. The worker cannot know whether it now holds the lock, so it starts
   // over under a new owner name, which holds no locks.
-  void start_over(Worker& worker, const std::string& answer) {
+  void start_over(LockClient& worker, const std::string& answer) {
     note_error("a client got an unexpected response: " + answer);
     ++worker.life;
     leave(worker);
     acquire(worker);
   }
 
-  void enter(Worker& worker, Time::time_point now) {
+  void enter(LockClient& worker, Time::time_point now) {
     LockedResource& resource = resources_[worker.resource];
     require(resource.writers == 0 && (worker.shared || resource.readers == 0),
             "mutual exclusion was violated: a lock has two conflicting holders");
@@ -305,7 +305,7 @@ class LockLoad {
       result_.hand_over.record(nanos_between(resource.released, now));
     }
   }
-  void leave(Worker& worker) {
+  void leave(LockClient& worker) {
     if (worker.inside) {
       worker.inside = false;
       LockedResource& resource = resources_[worker.resource];
@@ -315,10 +315,10 @@ class LockLoad {
 
   const LockLoadOptions options_;
   const Time::duration hold_ = std::chrono::milliseconds(options_.hold_ms);
-  FixedRate rate_{options_.per_second / 2};  // paces the acquires, half of all operations
+  FixedRatePacer rate_{options_.per_second / 2};  // paces the acquires, half of all operations
   Prng prng_;
   std::vector<LockedResource> resources_;
-  std::vector<Worker> workers_;
+  std::vector<LockClient> workers_;
   std::deque<ScheduledRelease> inside_;  // the scheduled releases, earliest first
   std::vector<uint32_t> lost_;           // workers without a connection
   const int ready_ = epoll_create1(EPOLL_CLOEXEC);

@@ -486,7 +486,7 @@ std::vector<double> UsageMeter::sent_bytes() const {
 
 // ---- message queues -----------------------------------------------------------------------------
 
-void Broker::wait_until_ready(const MakeWire& wire, const char* name) const {
+void BrokerCluster::wait_until_ready(const QueueProtocolFactory& wire, const char* name) const {
   for (const uint16_t port : ports_) {
     wait_for(name, [&wire, port] {
       std::this_thread::sleep_for(kBrokerPause);

@@ -19,7 +19,7 @@
 
 #include "base/prng.h"
 #include "bench/common/link.h"
-#include "bench/common/queue_wire.h"
+#include "bench/common/queue_protocol.h"
 #include "bench/common/report.h"
 
 namespace quorate::bench {
@@ -64,8 +64,8 @@ class LatencyProxy {
   const std::chrono::microseconds round_trip_;
   std::atomic<uint32_t> late_ppm_ = 0;
   std::atomic<bool> ends_ = false;
-  std::mutex mutex_;                        // guards listeners_
-  std::map<uint16_t, Listener> listeners_;  // by target port
+  std::mutex mutex_;                                // guards listeners_
+  std::map<uint16_t, LoopbackListener> listeners_;  // by target port
   std::list<Connection> connections_;
   Prng prng_{1};
   std::string buffer_ = std::string(1 << 18, '\0');
@@ -200,14 +200,14 @@ class UsageMeter {
 };
 
 // A three-node cluster of another message broker on this machine.
-class Broker : public StoreUnderTest {
+class BrokerCluster : public StoreUnderTest {
  public:
-  Broker() : StoreUnderTest(3) {}
-  void wait_until_ready(const MakeWire& wire, const char* name) const;
+  BrokerCluster() : StoreUnderTest(3) {}
+  void wait_until_ready(const QueueProtocolFactory& wire, const char* name) const;
 };
 
 // RabbitMQ as installed by the distribution's package.
-class RabbitCluster final : public Broker {
+class RabbitCluster final : public BrokerCluster {
  public:
   explicit RabbitCluster(const std::string& directory);
   ~RabbitCluster() override;
@@ -220,7 +220,7 @@ class RabbitCluster final : public Broker {
 
 // A NATS JetStream cluster. It is configured to sync every message to disk, as RabbitMQ and Quorate
 // do; this is not the default in NATS.
-class NatsCluster final : public Broker {
+class NatsCluster final : public BrokerCluster {
  public:
   explicit NatsCluster(const std::string& directory);
 };

@@ -30,21 +30,21 @@ constexpr uint32_t kLeasesOfDoubt = 2;
 constexpr int kAnswersMax = 256;
 
 struct QueueClient {
-  std::unique_ptr<QueueWire> wire;
+  std::unique_ptr<QueueProtocol> wire;
   uint32_t number = 0;
   bool produces = false;
   uint32_t queue = 0;
   int descriptor = -1;
   size_t port = 0;
   std::deque<RequestKind> asked = {};  // requests in flight, in order
-  Batch batch = {};                    // a producer's unconfirmed batch
+  MessageRange batch = {};             // a producer's unconfirmed batch
   std::vector<ReceivedMessage> taken = {};
   Time::time_point due = {};  // when its current request was due
   Time::time_point again = {};
   std::string heard = {};
 };
 
-struct Message {
+struct TrackedMessage {
   Time::time_point due = {};
   bool is_sent = false;
   bool is_settled = false;
@@ -84,7 +84,7 @@ class QueueLoad {
       }
     }
     result_.seconds = seconds_between(begun_, std::max(progress_, begun_));
-    for (const Message& message : messages_) {
+    for (const TrackedMessage& message : messages_) {
       if (message.is_sent && message.deliveries > 0) {
         ++result_.delivered;
       }
@@ -151,7 +151,7 @@ class QueueLoad {
     return all_done || quiet > kQueueTimeout;
   }
   [[nodiscard]] bool only_doubts() const {
-    return std::all_of(messages_.begin(), messages_.end(), [](const Message& message) {
+    return std::all_of(messages_.begin(), messages_.end(), [](const TrackedMessage& message) {
       return !message.is_sent || message.is_settled || message.is_doubtful;
     });
   }
@@ -185,7 +185,7 @@ class QueueLoad {
         phase_ == Phase::kStock ? messages_.size() < options_.stock : phase_ == Phase::kMeasure;
     if (may_send) {
       worker.batch = {messages_.size() + 1, options_.batch};  // message numbers start at 1
-      messages_.resize(messages_.size() + options_.batch, Message{.due = due});
+      messages_.resize(messages_.size() + options_.batch, TrackedMessage{.due = due});
       ask(worker, RequestKind::kSend);
     }
   }
@@ -294,7 +294,7 @@ class QueueLoad {
   }
   void ask(QueueClient& worker, RequestKind what) {
     const std::string queue = name_of(worker);
-    QueueWire& wire = *worker.wire;
+    QueueProtocol& wire = *worker.wire;
     request_.clear();
     worker.asked.push_back(what);
     if (what == RequestKind::kSend) {
@@ -362,7 +362,7 @@ class QueueLoad {
   void confirm_sent(QueueClient& worker, Time::time_point now) {
     result_.enqueue.record(nanos_between(worker.due, now));
     for (uint32_t n = 0; n < worker.batch.count; ++n) {
-      Message& message = messages_[worker.batch.first - 1 + n];
+      TrackedMessage& message = messages_[worker.batch.first - 1 + n];
       message.is_sent = true;
       if (!message.is_settled) {
         ++open_;
@@ -381,7 +381,7 @@ class QueueLoad {
       result_.dequeue.record(nanos_between(worker.due, now));
     }
     for (const ReceivedMessage& taken : worker.taken) {
-      Message& message = messages_.at(taken.number - 1);
+      TrackedMessage& message = messages_.at(taken.number - 1);
       ++message.deliveries;
       message.is_doubtful = false;
       if (has_fault() && taken.number >= first_after_fault_) {
@@ -403,7 +403,7 @@ class QueueLoad {
   // of outstanding messages (open_), so it is not subtracted.
   void confirm_settled(QueueClient& worker, Time::time_point now) {
     for (const ReceivedMessage& taken : worker.taken) {
-      Message& message = messages_[taken.number - 1];
+      TrackedMessage& message = messages_[taken.number - 1];
       if (!std::exchange(message.is_settled, true)) {
         ++result_.settled;
         if (message.is_sent) {
@@ -421,7 +421,7 @@ class QueueLoad {
   std::vector<uint32_t> lost_;                // clients without a connection
   std::array<std::deque<uint32_t>, 2> idle_;  // producers [0] and consumers [1] without a request
   std::array<Time::time_point, 2> next_due_ = {};
-  std::vector<Message> messages_;                // indexed by message number - 1
+  std::vector<TrackedMessage> messages_;         // indexed by message number - 1
   int64_t open_ = 0;                             // messages enqueued but not yet acknowledged
   std::vector<Time::time_point> last_delivery_;  // per queue
   uint64_t first_after_fault_ = 0;               // first message number after the failure

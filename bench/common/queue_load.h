@@ -9,13 +9,13 @@
 #include <vector>
 
 #include "base/histogram.h"
-#include "bench/common/queue_wire.h"
+#include "bench/common/queue_protocol.h"
 #include "bench/common/report.h"
 
 namespace quorate::bench {
 
 struct QueueLoadOptions {
-  MakeWire wire;               // creates the protocol encoder; called once for each client
+  QueueProtocolFactory wire;   // creates the protocol encoder; called once for each client
   std::string name = "bench";  // prefix of the queue names
   // Clients of queue n connect to ports[n % ports.size()], and fail over to the next port.
   std::vector<uint16_t> ports;

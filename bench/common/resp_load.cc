@@ -27,7 +27,7 @@ void write_digits(uint64_t number, char* digits) {
 
 class RespLoadGenerator final : public LoadGenerator {
  public:
-  explicit RespLoadGenerator(const Workload& workload) : workload_(workload) {
+  explicit RespLoadGenerator(const RespWorkload& workload) : workload_(workload) {
     for (uint32_t left = workload.pipeline; left > 0; --left) {
       request_ += command_of(workload.words);
     }
@@ -44,11 +44,11 @@ class RespLoadGenerator final : public LoadGenerator {
     }
     return request_;
   }
-  ResponseStatus read_response(size_t, std::string_view answer) override {
+  ResponseParseStatus read_response(size_t, std::string_view answer) override {
     for (uint32_t left = workload_.pipeline; left > 0; --left) {
       const size_t size = resp_size(answer);
       if (size == 0) {
-        return ResponseStatus::kPart;
+        return ResponseParseStatus::kPart;
       }
       if (!answer.starts_with(workload_.response)) {
         fail(workload_.words[0] +
@@ -56,32 +56,32 @@ class RespLoadGenerator final : public LoadGenerator {
       }
       answer.remove_prefix(size);
     }
-    return answer.empty() ? ResponseStatus::kWhole : ResponseStatus::kWrong;
+    return answer.empty() ? ResponseParseStatus::kWhole : ResponseParseStatus::kWrong;
   }
 
  private:
-  const Workload workload_;
+  const RespWorkload workload_;
   std::string request_;
   std::vector<size_t> places_;
   uint64_t number_ = 0;
 };
 
 struct RoundResult {
-  LoopResult ran;
+  LoadRunResult ran;
   double cpu_seconds = 0;
 };
 
-RoundResult take_turn(const Arguments& arguments, const Contender& contender) {
+RoundResult take_turn(const Arguments& arguments, const ComparedServer& contender) {
   const uint64_t operations = arguments.smallest ? contender.clients : UINT64_MAX;
   const uint16_t port = contender.store->leader();
   const double before = contender.store->cpu_seconds();
-  LoopResult ran =
+  LoadRunResult ran =
       run_closed_loop({port}, contender.clients, {operations, arguments.quick ? 0.25 : 0.7},
                       *contender.conversation);
   return {std::move(ran), contender.store->cpu_seconds() - before};
 }
 
-Measurement median_of(std::vector<RoundResult> turns, const Contender& contender) {
+Measurement median_of(std::vector<RoundResult> turns, const ComparedServer& contender) {
   uint64_t requests = 0;
   for (const RoundResult& turn : turns) {
     requests += turn.ran.operations * contender.pipeline;
@@ -113,7 +113,7 @@ VerifyStored read_back(uint16_t port, Words words, std::string response, uint64_
 
 }  // namespace
 
-std::vector<Measurement> by_turns(const Arguments& arguments, std::vector<Contender> sides) {
+std::vector<Measurement> by_turns(const Arguments& arguments, std::vector<ComparedServer> sides) {
   const uint64_t rounds = arguments.quick ? 1 : 3;
   std::vector<std::vector<RoundResult>> turns(sides.size());
   for (uint64_t round = 0; round < rounds; ++round) {
@@ -165,15 +165,15 @@ std::string digits_of(uint64_t number) {
   return digits;
 }
 
-Contender side_of(const StoreUnderTest& store, const Workload& workload) {
+ComparedServer side_of(const StoreUnderTest& store, const RespWorkload& workload) {
   RedisClient(store.leader()).ask({"FLUSHALL"});
   return {&store, std::make_unique<RespLoadGenerator>(workload), workload.prepare(store.leader()),
           workload.clients, workload.pipeline};
 }
 
 std::vector<Measurement> beside_redis(const Arguments& arguments, const StoreUnderTest& ours,
-                                      const StoreUnderTest* redis, const Workload& workload) {
-  std::vector<Contender> sides;
+                                      const StoreUnderTest* redis, const RespWorkload& workload) {
+  std::vector<ComparedServer> sides;
   sides.push_back(side_of(ours, workload));
   if (redis != nullptr) {
     sides.push_back(side_of(*redis, workload));
@@ -181,7 +181,7 @@ std::vector<Measurement> beside_redis(const Arguments& arguments, const StoreUnd
   return by_turns(arguments, std::move(sides));
 }
 
-Workload set_workload() {
+RespWorkload set_workload() {
   constexpr uint64_t kSetKeys = 100'000;
   const std::string value(100, 'x');
   const auto prepare = [value](uint16_t port) {

@@ -22,7 +22,7 @@ namespace quorate::bench {
 using VerifyStored = std::function<WorkloadEvidence(uint64_t requests)>;
 
 // One side of a comparison: a server, the workload for it, and the check of its data.
-struct Contender {
+struct ComparedServer {
   const StoreUnderTest* store = nullptr;
   std::unique_ptr<LoadGenerator> conversation;
   VerifyStored check;
@@ -40,7 +40,7 @@ struct Measurement {
 
 // Benchmarks the servers in `sides`, which take turns. Returns one result for each server.
 [[nodiscard]] std::vector<Measurement> by_turns(const Arguments& arguments,
-                                                std::vector<Contender> sides);
+                                                std::vector<ComparedServer> sides);
 // Reports Quorate's throughput (measured[0]) divided by the other server's (measured[1]). If the
 // other server is not installed, `measured` has one element and the row is marked as skipped.
 void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& measured);
@@ -53,7 +53,7 @@ inline const std::string kNumber = "############";
 
 [[nodiscard]] std::string digits_of(uint64_t number);
 
-struct Workload {
+struct RespWorkload {
   Words words;
   std::string response;  // every response must begin with this
   // Stores the workload's initial data in the server at `port`, and returns the function that
@@ -67,14 +67,14 @@ struct Workload {
 };
 
 // Prepares a server for a comparison: runs FLUSHALL and stores the workload's initial data.
-[[nodiscard]] Contender side_of(const StoreUnderTest& store, const Workload& workload);
+[[nodiscard]] ComparedServer side_of(const StoreUnderTest& store, const RespWorkload& workload);
 // Runs the workload against `ours` and, unless it is null, against `redis`. Returns the results in
 // that order.
 [[nodiscard]] std::vector<Measurement> beside_redis(const Arguments& arguments,
                                                     const StoreUnderTest& ours,
                                                     const StoreUnderTest* redis,
-                                                    const Workload& workload);
+                                                    const RespWorkload& workload);
 // Returns a workload of SETs with 100-byte values over 100,000 keys.
-[[nodiscard]] Workload set_workload();
+[[nodiscard]] RespWorkload set_workload();
 
 }  // namespace quorate::bench

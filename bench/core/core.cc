@@ -57,11 +57,11 @@ class CoreBench {
   [[nodiscard]] LoadResult load64(uint32_t members, uint32_t groups);
   // Three nodes as child processes, and a gateway in this process that forwards all requests.
   struct ExternalWriteResult;
-  struct FewAndManyGroups {
+  struct ResultsByGroupCount {
     LoadResult few;   // the result with 4,096 clients
     LoadResult many;  // the result with 16,384 clients
   };
-  [[nodiscard]] FewAndManyGroups spread_over(uint32_t groups);
+  [[nodiscard]] ResultsByGroupCount spread_over(uint32_t groups);
   void add(ReportRow row, const WorkloadEvidence& proof) { report_.add(std::move(row), proof); }
   [[nodiscard]] uint32_t crowd() const { return arguments_.sized(4'096U, 4'096, 16); }
 
@@ -96,7 +96,7 @@ struct CoreBench::ExternalWriteResult {
       options.id = n;
       options.prefer = n == leader ? 0 : leader;
       options.priority = n == leader ? 10 : 0;
-      nodes.push_back(std::make_unique<Child>(options));
+      nodes.push_back(std::make_unique<NodeProcess>(options));
     }
     options.id = 9;
     options.members = 0;
@@ -160,7 +160,7 @@ struct CoreBench::ExternalWriteResult {
             });
   }
 
-  std::vector<std::unique_ptr<Child>> nodes;
+  std::vector<std::unique_ptr<NodeProcess>> nodes;
   std::unique_ptr<InProcessHost> host;
   std::string value = std::string(100, 'v');
   std::vector<StoredKey> stored;  // keys to read back: all from write(), and one of each batch
@@ -249,7 +249,7 @@ void CoreBench::failover() {
   for (int i = 0; i < kills; ++i) {
     const NodeId leader = cluster.write_until_done();
     host.run_for(span(700, 300));
-    Child& victim = *cluster.nodes[leader.value() - 1];
+    NodeProcess& victim = *cluster.nodes[leader.value() - 1];
     const Instant killed = host.clock.now();
     victim.kill();
     (void)cluster.write_until_done();
@@ -257,7 +257,7 @@ void CoreBench::failover() {
     victim.start();
     host.run_for(span(800, 300));
   }
-  const Latency latency = latency_of(micros);
+  const LatencyPercentiles latency = latency_of(micros);
   const std::string note = std::to_string(kills) + " kills, election 150-300 ms";
   const WorkloadEvidence proof = find_keys(host, cluster.stored, cluster.value);
   add({"failover_p50", "leader killed (-9), until the client's first committed write, p50",
@@ -380,13 +380,13 @@ HostOptions CoreBench::fresh(uint32_t groups) {
 
 void CoreBench::put1() {
   const int rounds = arguments_.sized(5000, 500, 5);
-  const Latency sync = measure_bare_sync(directory_, rounds);
-  const Latency bare = measure_bare_round(directory_, rounds);
-  Cluster cluster(fresh(1), 3);
+  const LatencyPercentiles sync = measure_bare_sync(directory_, rounds);
+  const LatencyPercentiles bare = measure_bare_round(directory_, rounds);
+  LeaderHostedCluster cluster(fresh(1), 3);
   LoadOptions options;
   options.clients = 1;
   const LoadResult result = run_load(cluster, options, span(5000, 900));
-  const Latency after = measure_bare_sync(directory_, rounds);
+  const LatencyPercentiles after = measure_bare_sync(directory_, rounds);
   const double base = (sync.p50_us + after.p50_us) / 2;
   const double p50 = static_cast<double>(result.latency.quantile(500'000)) / 1000.0;
   char text[160];
@@ -399,7 +399,7 @@ void CoreBench::put1() {
 }
 
 LoadResult CoreBench::load64(uint32_t members, uint32_t groups) {
-  Cluster cluster(fresh(groups), members);
+  LeaderHostedCluster cluster(fresh(groups), members);
   LoadOptions options;
   options.clients = 64;
   return run_load(cluster, options, span(6000, 1200));
@@ -408,9 +408,9 @@ LoadResult CoreBench::load64(uint32_t members, uint32_t groups) {
 void CoreBench::put64() {
   constexpr size_t kCommandBytes = 300;  // value, key and framing
   const int rounds = arguments_.sized(2000, 300, 5);
-  const Latency before = measure_bare_round(directory_, rounds, 64 * kCommandBytes);
+  const LatencyPercentiles before = measure_bare_round(directory_, rounds, 64 * kCommandBytes);
   const LoadResult result = load64(3, 12);
-  const Latency after = measure_bare_round(directory_, rounds, 64 * kCommandBytes);
+  const LatencyPercentiles after = measure_bare_round(directory_, rounds, 64 * kCommandBytes);
   put64_ = result.per_second();
   const double mean = (before.mean_us + after.mean_us) / 2;
   char text[120];
@@ -425,7 +425,7 @@ void CoreBench::put64() {
 void CoreBench::bulk(uint32_t members) {
   HostOptions host = fresh(4);
   host.snapshot_mb = 512;
-  Cluster cluster(host, members);
+  LeaderHostedCluster cluster(host, members);
   LoadOptions many;
   many.clients = arguments_.sized(16, 16, 2);
   many.batch = 500;
@@ -449,7 +449,7 @@ void CoreBench::bulk(uint32_t members) {
 void CoreBench::lease_reads() {
   HostOptions host_options = fresh(12);
   host_options.waits_for_spares = false;  // only reads are measured, so the disk does not matter
-  Cluster cluster(host_options, 3);
+  LeaderHostedCluster cluster(host_options, 3);
   InProcessHost& host = cluster.host();
   std::vector<std::string> keys;
   size_t stored = 0;
@@ -473,7 +473,7 @@ void CoreBench::lease_reads() {
   while (host.clock.now() < end || reads == refused) {
     for (int i = 0; i < 2000; ++i) {
       const std::string& key = keys[reads++ % keys.size()];
-      const state::LocalRead here =
+      const state::LocalReadView here =
           host.node->read_here(host.node->group_of_slot(slot_of(key)), state::ServiceId::kKv, {});
       const auto* state = state::typed<kv::State>(here.machine);
       if (state == nullptr) {
@@ -509,15 +509,15 @@ void CoreBench::scale() {
       *seven.proof);
 }
 
-CoreBench::FewAndManyGroups CoreBench::spread_over(uint32_t groups) {
+CoreBench::ResultsByGroupCount CoreBench::spread_over(uint32_t groups) {
   HostOptions host = fresh(groups);
   host.waits_for_spares = !arguments_.quick;
-  Cluster cluster(host, 3);
+  LeaderHostedCluster cluster(host, 3);
   LoadOptions options;
   options.clients = crowd();
   options.value_bytes = 128;
   options.by_slot = false;
-  FewAndManyGroups spread;
+  ResultsByGroupCount spread;
   spread.few = run_load(cluster, options, span(6000, 1500));
   options.clients *= 4;
   spread.many = run_load(cluster, options, span(6000, 1000));
@@ -525,8 +525,8 @@ CoreBench::FewAndManyGroups CoreBench::spread_over(uint32_t groups) {
 }
 
 void CoreBench::many_groups() {
-  const FewAndManyGroups base = spread_over(arguments_.sized(48, 48, 4));
-  const FewAndManyGroups wide = spread_over(crowd());
+  const ResultsByGroupCount base = spread_over(arguments_.sized(48, 48, 4));
+  const ResultsByGroupCount wide = spread_over(crowd());
   const auto report = [this](const char* id, const char* what, const LoadResult& of_48,
                              const LoadResult& of_4096) {
     const double few = of_48.per_second();
@@ -598,7 +598,7 @@ int run_core(const Arguments& arguments) {
                    "nodes are processes with their own logs, over loopback TCP; the load runs\n"
                    "in the leader's process unless a row says otherwise",
                    [&arguments](Report& report, const std::string& directory) {
-                     const Latency sync =
+                     const LatencyPercentiles sync =
                          measure_bare_sync(directory, arguments.sized(3000, 600, 5));
                      report.fact("fdatasync_p50_us", std::to_string(sync.p50_us));
                      report.fact("fdatasync_p99_us", std::to_string(sync.p99_us));

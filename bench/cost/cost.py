@@ -34,7 +34,7 @@ PIPELINE = 16
 ALLOCATORS = {"malloc", "calloc", "realloc", "aligned_alloc", "posix_memalign"}
 # These functions run periodically, so a slower machine would count more calls per request.
 PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sample*",
-            "quorate::server::Assembly::watch*", "quorate::node::Node::tick*"]
+            "quorate::server::NodeRuntime::watch*", "quorate::node::Node::tick*"]
 # Each timer costs a loop iteration. These settings make heartbeats rare, and let the node finish
 # preparing the next log segment early.
 SETTINGS = {"loop.spin": "0us", "storage.engine": "plain", "storage.segment_bytes": "4MiB",

@@ -229,7 +229,7 @@ class EmbeddedBench {
   Report& report_;
   const Arguments& arguments_;
   const std::string id_;
-  Cluster cluster_;
+  LeaderHostedCluster cluster_;
   ConcurrentCallers caller_;
 };
 
@@ -301,9 +301,9 @@ HostOptions options_of(HostOptions options, uint32_t node) {
   return options;
 }
 
-class FollowerReads {
+class FollowerReadBench {
  public:
-  FollowerReads(const Arguments& arguments, const HostOptions& options)
+  FollowerReadBench(const Arguments& arguments, const HostOptions& options)
       : runs_(arguments.sized(5'000, 5'000, 5)),
         leader_(options_of(options, kLeader)),
         other_(options_of(options, 3)),
@@ -416,8 +416,8 @@ class FollowerReads {
   }
 
   const size_t runs_;
-  Child leader_;
-  Child other_;
+  NodeProcess leader_;
+  NodeProcess other_;
   InProcessHost host_;
   kv::Api api_;
   std::vector<std::string> keys_;
@@ -436,7 +436,7 @@ void run_kv_reads(Report& report, const Arguments& arguments, const std::string&
   if (!eventual && !bounded) {
     return;
   }
-  FollowerReads reads(
+  FollowerReadBench reads(
       arguments,
       {.port = take_ports(), .directory = directory + "/reads", .is_smallest = arguments.smallest});
   reads.prepare();

@@ -31,7 +31,7 @@
 namespace quorate::bench {
 
 // A session-store workload: one connection per session, which reads and refreshes its key.
-struct SessionLoad {
+struct SessionLoadOptions {
   uint32_t sessions = 10'000;
   uint32_t reads_percent = 70;  // the other requests rewrite the session
   uint32_t lifetime_s = 1'800;
@@ -47,8 +47,9 @@ struct SessionResult {
 };
 
 // An open-loop load: requests are due at fixed intervals. Returns one result for each rate tried.
-[[nodiscard]] std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load);
-[[nodiscard]] WorkloadEvidence find_sessions(uint16_t port, const SessionLoad& load);
+[[nodiscard]] std::vector<SessionResult> run_sessions(uint16_t port,
+                                                      const SessionLoadOptions& load);
+[[nodiscard]] WorkloadEvidence find_sessions(uint16_t port, const SessionLoadOptions& load);
 
 namespace {
 
@@ -60,9 +61,9 @@ constexpr size_t kBeginAtOnce = 64;
 
 std::string session_key(uint64_t number) { return "session:" + std::to_string(number); }
 
-class Sessions {
+class SessionStoreClients {
  public:
-  Sessions(uint16_t port, const SessionLoad& load)
+  SessionStoreClients(uint16_t port, const SessionLoadOptions& load)
       : load_(load), set_(epoll_create1(EPOLL_CLOEXEC)), all_(load.sessions) {
     const std::string value(kSessionValueBytes, 's');
     for (size_t n = 0; n < all_.size(); ++n) {
@@ -78,14 +79,14 @@ class Sessions {
               "a session cannot connect");
     }
   }
-  ~Sessions() {
+  ~SessionStoreClients() {
     for (const Session& session : all_) {
       close(session.descriptor);
     }
     close(set_);
   }
-  Sessions(const Sessions&) = delete;
-  Sessions& operator=(const Sessions&) = delete;
+  SessionStoreClients(const SessionStoreClients&) = delete;
+  SessionStoreClients& operator=(const SessionStoreClients&) = delete;
 
   std::vector<SessionResult> run() {
     std::vector<SessionResult> results;
@@ -193,7 +194,7 @@ class Sessions {
     session.answer.clear();
   }
 
-  const SessionLoad load_;
+  const SessionLoadOptions load_;
   const os::Clock clock_;
   const int set_;
   std::vector<Session> all_;
@@ -204,7 +205,7 @@ class Sessions {
 
 }  // namespace
 
-std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) {
+std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoadOptions& load) {
   std::vector<SessionResult> results;
   // Run the clients on a separate thread. The clients use real-time scheduling, and servers started
   // later would inherit that setting from the main thread.
@@ -214,13 +215,13 @@ std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) 
     sched_param priority{};
     priority.sched_priority = 1;
     (void)pthread_setschedparam(pthread_self(), SCHED_FIFO, &priority);
-    results = Sessions(port, load).run();
+    results = SessionStoreClients(port, load).run();
   });
   client.join();
   return results;
 }
 
-WorkloadEvidence find_sessions(uint16_t port, const SessionLoad& load) {
+WorkloadEvidence find_sessions(uint16_t port, const SessionLoadOptions& load) {
   const auto get = [](uint64_t number) { return Words{"GET", session_key(number)}; };
   return {"sessions read back", RedisClient(port).ask_many(load.sessions, get, "$100"),
           load.sessions};
@@ -264,7 +265,7 @@ class KvBench {
  private:
   void one_node(const char* id, const char* what, uint32_t pipeline) {
     if (arguments_.wants(id)) {
-      Workload workload = set_workload();
+      RespWorkload workload = set_workload();
       workload.pipeline = pipeline;
       add_ratio(report_, {id, what, 0, "", 1, BetterDirection::kHigher, ""},
                 beside_redis(arguments_, *one_, redis_.get(), workload));
@@ -279,7 +280,7 @@ class KvBench {
     if (redis_ == nullptr) {
       return report_.skip("set1_p50_3", kWhat, "redis-server is not in PATH");
     }
-    Workload workload = set_workload();
+    RespWorkload workload = set_workload();
     workload.clients = 1;
     const std::vector<Measurement> both = beside_redis(arguments_, *three_, redis_.get(), workload);
     char note[120];
@@ -294,9 +295,9 @@ class KvBench {
     if (!arguments_.wants("put_many_x")) {
       return;
     }
-    Workload single = set_workload();
+    RespWorkload single = set_workload();
     single.clients = 1;
-    Workload many = single;
+    RespWorkload many = single;
     many.words = {"MSET"};
     for (uint32_t n = 0; n < kBatchKeys; ++n) {
       many.words.insert(many.words.end(), single.words.begin() + 1, single.words.end());
@@ -318,9 +319,9 @@ class KvBench {
     if (!arguments_.wants("etcd_put64_x")) {
       return;
     }
-    Workload workload = set_workload();
+    RespWorkload workload = set_workload();
     workload.clients = 64;
-    std::vector<Contender> sides;
+    std::vector<ComparedServer> sides;
     sides.push_back(side_of(*three_, workload));
     std::unique_ptr<EtcdStore> etcd;
     if (!find_program("etcd").empty()) {
@@ -346,7 +347,7 @@ class KvBench {
     if (!arguments_.wants("sessions_p999_ms") && !wants_rates) {
       return;
     }
-    SessionLoad load;
+    SessionLoadOptions load;
     load.lasts = Duration::millis(arguments_.sized(10'000, 4'000, 100));
     load.p999_max = Duration::micros(static_cast<int64_t>(kBarMs * 1'000));
     if (arguments_.smallest) {
@@ -358,7 +359,8 @@ class KvBench {
     const std::vector<SessionResult> results = run_sessions(three_->leader(), load);
     const WorkloadEvidence proof = find_sessions(three_->leader(), load);
     const SessionResult& stated = results.front();
-    const Latency bare = measure_bare_round(directory_, arguments_.sized(5'000, 1'500, 5));
+    const LatencyPercentiles bare =
+        measure_bare_round(directory_, arguments_.sized(5'000, 1'500, 5));
     char note[320];
     std::snprintf(note, sizeof(note),
                   "%u/s evenly spaced, %u%% reads, TTL %u s; p50 %.2f ms, p99 %.2f ms; p99.9 of "

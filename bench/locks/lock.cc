@@ -149,9 +149,9 @@ class LockBench {
     options.shared_percent = 0;
     options.seconds = arguments_.sized(8.0, 1.5, 0.05);
     const int rounds = arguments_.sized(2'000, 400, 5);
-    const Latency before = measure_bare_sync(directory_, rounds);
+    const LatencyPercentiles before = measure_bare_sync(directory_, rounds);
     const auto [result, proof] = measure(options);
-    const Latency after = measure_bare_sync(directory_, rounds);
+    const LatencyPercentiles after = measure_bare_sync(directory_, rounds);
     const double sync_ms = (before.p50_us + after.p50_us) / 2'000;
     const double acquire_ms = millis_at(result.acquire, kP50);
     const double release_ms = millis_at(result.release, kP50);
@@ -298,7 +298,8 @@ class LockBench {
       const auto prepare = [](uint16_t port) {
         return read_back(port, {"GET", "lock:" + kNumber}, bulk("me"), kAllNumbers);
       };
-      Workload recipe = {{"SET", "lock:" + kNumber, "me", "NX", "PX", "600000"}, "+OK", prepare};
+      RespWorkload recipe = {
+          {"SET", "lock:" + kNumber, "me", "NX", "PX", "600000"}, "+OK", prepare};
       recipe.clients = 100;
       measured.push_back(beside_redis(arguments_, *redis, nullptr, recipe).front());
     }
@@ -318,7 +319,7 @@ class LockBench {
     std::vector<Measurement> measured = {own_locks()};
     if (!find_program("etcd").empty()) {
       const EtcdStore etcd(directory_ + "/etcd");
-      std::vector<Contender> sides;
+      std::vector<ComparedServer> sides;
       sides.push_back(etcd_locks(etcd, 100));
       measured.push_back(by_turns(arguments_, std::move(sides)).front());
     }

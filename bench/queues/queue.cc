@@ -172,7 +172,8 @@ class QueueBench {
     const char* id;
     const char* what;
   };
-  void against(const RowTitle& title, const Broker& broker, const MakeWire& wire) {
+  void against(const RowTitle& title, const BrokerCluster& broker,
+               const QueueProtocolFactory& wire) {
     broker.wait_until_ready(wire, title.what);
     QueueLoadOptions load = resp_load();
     load.batch = kBatch;

@@ -145,7 +145,7 @@ class RedundancyBench {
     const double cpu = store_->cpu_seconds();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
       HttpLoadGenerator conversation(clients, make);
-      const LoopResult ran = run_closed_loop({port}, clients, {operations}, conversation);
+      const LoadRunResult ran = run_closed_loop({port}, clients, {operations}, conversation);
       rates.push_back(ran.per_second());
       latencies.push_back(millis_at(ran.took, 500'000));
     }
@@ -257,29 +257,30 @@ class RedundancyBench {
 
   // ---- failures ---------------------------------------------------------------------------------
 
-  enum class Failure { kKill, kPause, kLoseDisk };
+  enum class InjectedFault { kKill, kPause, kLoseDisk };
 
   void measure_failovers() {
     if (nodes_ > 2) {
-      measure_failure("killed", "the leader is killed", Failure::kKill, 1);
+      measure_failure("killed", "the leader is killed", InjectedFault::kKill, 1);
       // The other nodes cannot tell SIGSTOP from a network partition.
-      measure_failure("paused", "the leader is paused", Failure::kPause, 1);
-      measure_failure("minority", "the largest minority is killed", Failure::kKill,
+      measure_failure("paused", "the leader is paused", InjectedFault::kPause, 1);
+      measure_failure("minority", "the largest minority is killed", InjectedFault::kKill,
                       (nodes_ - 1) / 2);
     }
   }
 
   void measure_recoveries() {
     if (nodes_ > 2) {
-      measure_failure("empty", "the leader loses its disk", Failure::kLoseDisk, 1);
+      measure_failure("empty", "the leader loses its disk", InjectedFault::kLoseDisk, 1);
     }
-    measure_failure("all", "all nodes are killed", Failure::kKill, nodes_);
+    measure_failure("all", "all nodes are killed", InjectedFault::kKill, nodes_);
   }
 
   // Injects a failure into `count` nodes, including the leader, and then brings them back. Reports
   // two times: "gap", from the failure until another node accepts a task; and "back", from the
   // restart until every failed node has replicated a newly submitted task.
-  void measure_failure(const char* name, const std::string& what, Failure failure, size_t count) {
+  void measure_failure(const char* name, const std::string& what, InjectedFault failure,
+                       size_t count) {
     std::vector<double> gaps;
     std::vector<double> returns;
     for (uint32_t left = arguments_.sized(arguments_.runs, 1, 1); left > 0; --left) {
@@ -306,19 +307,19 @@ class RedundancyBench {
     add(name, what + ": from the restart until it has caught up", {{"back", median(returns), "s"}});
   }
 
-  void inject(Failure failure, const std::vector<uint16_t>& nodes) {
+  void inject(InjectedFault failure, const std::vector<uint16_t>& nodes) {
     for (const uint16_t node : nodes) {
       switch (failure) {
-        case Failure::kKill: store_->kill_node(node); break;
-        case Failure::kPause: store_->pause_node(node, true); break;
-        case Failure::kLoseDisk: store_->lose_node(node); break;
+        case InjectedFault::kKill: store_->kill_node(node); break;
+        case InjectedFault::kPause: store_->pause_node(node, true); break;
+        case InjectedFault::kLoseDisk: store_->lose_node(node); break;
       }
     }
   }
 
-  void bring_back(Failure failure, const std::vector<uint16_t>& nodes) {
+  void bring_back(InjectedFault failure, const std::vector<uint16_t>& nodes) {
     for (const uint16_t node : nodes) {
-      if (failure == Failure::kPause) {
+      if (failure == InjectedFault::kPause) {
         store_->pause_node(node, false);
       } else {
         store_->launch_node(node);

@@ -8,10 +8,10 @@ namespace quorate {
 namespace {
 
 using wire::as_number;
-using wire::Call;
 using wire::not_expected;
 using wire::read_of;
 using wire::refused;
+using wire::RequestWithResult;
 using wire::Words;
 using wire::write_of;
 
@@ -107,7 +107,7 @@ Pending<Reply> Client::command(const std::vector<std::string>& words) {
   if (words.empty()) {
     return refused<Reply>("the command must not be empty");
   }
-  const Call<Reply> call(as_reply, core_->timeout());
+  const RequestWithResult<Reply> call(as_reply, core_->timeout());
   call.request->again = wire::Request::RetryPolicy::kIfNotDone;
   call.request->writes = true;
   wire::append_command(Words(words.begin(), words.end()), call.request->bytes);

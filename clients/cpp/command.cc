@@ -28,7 +28,7 @@ std::string_view name_of(Txn::Compare::Relation relation) {
 
 }  // namespace
 
-void Command::add_conditions(const ChangeOptions& options) {
+void CommandBuilder::add_conditions(const ChangeOptions& options) {
   add_if("NX", options.if_absent);
   add_if("XX", options.if_present);
   if (options.if_version != 0) {
@@ -40,7 +40,7 @@ void Command::add_conditions(const ChangeOptions& options) {
   add_if("IFVALUE", options.if_value);
 }
 
-void Command::add(const Txn& txn) {
+void CommandBuilder::add(const Txn& txn) {
   for (const Txn::Compare& compare : txn.compares) {
     add("IF", compare.key);
     add(name_of(compare.what), name_of(compare.relation));
@@ -54,7 +54,7 @@ void Command::add(const Txn& txn) {
   add_all("ELSE", txn.otherwise);
 }
 
-void Command::add_all(std::string_view branch, const std::vector<Txn::Command>& commands) {
+void CommandBuilder::add_all(std::string_view branch, const std::vector<Txn::Command>& commands) {
   for (const Txn::Command& each : commands) {
     add(branch, each.size());
     for (const std::string& word : each) {

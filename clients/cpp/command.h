@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Command: builds the arguments of a Redis command from the options of a call.
+// CommandBuilder: builds the arguments of a Redis command from the options of a call.
 #pragma once
 
 #include <deque>
@@ -15,9 +15,9 @@ namespace quorate::wire {
 
 // The arguments of a command. It keeps views of the strings given to it, and owns the numbers that
 // it formats.
-class Command {
+class CommandBuilder {
  public:
-  Command(std::initializer_list<std::string_view> words) : words_(words) {}
+  CommandBuilder(std::initializer_list<std::string_view> words) : words_(words) {}
 
   void add(std::string_view word) { words_.push_back(word); }
   void add(std::string_view name, std::string_view text) {

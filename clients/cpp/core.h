@@ -148,11 +148,11 @@ inline void set_command(const Words& words, const Fence* fence, std::string_view
 // A request, together with the state that delivers its result to the caller's Pending (a future).
 // `read` converts the Redis reply to that result.
 template <class T>
-struct Call {
+struct RequestWithResult {
   RequestRef request = std::make_shared<Request>();
   std::shared_ptr<typename Pending<T>::Slot> slot = std::make_shared<typename Pending<T>::Slot>();
 
-  Call(Result<T> (*read)(Reply), Duration timeout) {
+  RequestWithResult(Result<T> (*read)(Reply), Duration timeout) {
     request->deadline = after(timeout);
     request->done = [slot = slot, read](ParsedReply reply) {
       if (reply.ok()) {
@@ -170,7 +170,7 @@ struct Call {
 template <class T>
 Pending<T> read_at(ClientCore& core, const Words& words, int slot, const GetOptions& how,
                    Result<T> (*read)(Reply)) {
-  const Call<T> call(read, how.timeout == Duration() ? core.timeout() : how.timeout);
+  const RequestWithResult<T> call(read, how.timeout == Duration() ? core.timeout() : how.timeout);
   const std::string bound = std::to_string(how.bound.millis());
   const bool reads_keys =
       words.front() == "GET" || words.front() == "PTTL" || words.front().starts_with("KV.");
@@ -207,7 +207,7 @@ struct WriteTarget {
 template <class T>
 Pending<T> write_of(ClientCore& core, const Words& words, const WriteTarget& target,
                     Result<T> (*read)(Reply)) {
-  const Call<T> call(read, core.timeout());
+  const RequestWithResult<T> call(read, core.timeout());
   call.request->slot = target.key.empty() ? -1 : slot_of(target.key);
   set_command(words, target.fence, core.next_id(), *call.request);
   core.submit(call.request);

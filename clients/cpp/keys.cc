@@ -8,7 +8,7 @@ namespace quorate {
 namespace {
 
 using wire::as_number;
-using wire::Command;
+using wire::CommandBuilder;
 using wire::not_expected;
 using wire::read_at;
 using wire::read_of;
@@ -186,7 +186,7 @@ Pending<std::optional<Duration>> Client::ttl(std::string_view key) {
 
 Pending<WriteResult> Client::put(std::string_view key, std::string_view value,
                                  const ChangeOptions& options) {
-  Command command = {"KV.PUT", key, value};
+  CommandBuilder command = {"KV.PUT", key, value};
   command.add_ttl(options.ttl);
   command.add_if("KEEPTTL", options.keep_ttl);
   command.add_conditions(options);
@@ -198,19 +198,19 @@ Pending<Entry> Client::entry(std::string_view key, const GetOptions& options) {
 }
 
 Pending<bool> Client::remove_if(std::string_view key, const ChangeOptions& conditions) {
-  Command command = {"KV.DEL", key};
+  CommandBuilder command = {"KV.DEL", key};
   command.add_conditions(conditions);
   return write_of(*core_, command.words(), {key, conditions.fence}, as_removed);
 }
 
 Pending<TxnResult> Client::txn(const Txn& txn, const Fence* fence) {
-  Command command = {"KV.TXN"};
+  CommandBuilder command = {"KV.TXN"};
   command.add(txn);
   return write_of(*core_, command.words(), {key_of(txn), fence}, wire::as_txn_done);
 }
 
 Pending<RateLimitResult> Client::rate_limit(std::string_view name, const RateLimit& limit) {
-  Command command = {"KV.LIMIT", name};
+  CommandBuilder command = {"KV.LIMIT", name};
   command.add_number(limit.burst);
   command.add_number(limit.tokens);
   command.add_number(static_cast<uint64_t>(limit.period.millis()));
@@ -224,7 +224,7 @@ Pending<uint64_t> Client::put_many(const Pairs& pairs, const SetManyOptions& opt
   if (pairs.empty()) {
     return refused<uint64_t>("the batch must not be empty");
   }
-  Command command = {"KV.MPUT"};
+  CommandBuilder command = {"KV.MPUT"};
   command.add_number(pairs.size());
   for (const auto& [key, value] : pairs) {
     command.add(key, value);
@@ -265,7 +265,7 @@ Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl) {
 }
 
 Pending<Page> Client::scan(const ScanOptions& options, const GetOptions& how) {
-  Command command = {"KV.SCAN"};
+  CommandBuilder command = {"KV.SCAN"};
   command.add_if("PREFIX", options.prefix);
   command.add_if("FROM", options.from);
   command.add_if("BELOW", options.below);
@@ -276,7 +276,7 @@ Pending<Page> Client::scan(const ScanOptions& options, const GetOptions& how) {
 // ---- indexes -----------------------------------------------------------------------------------
 
 Pending<bool> Client::create_index(std::string_view index, std::string_view field, bool unique) {
-  Command command = {"KV.CREATEINDEX", index, field};
+  CommandBuilder command = {"KV.CREATEINDEX", index, field};
   command.add_if("UNIQUE", unique);
   return write_of(*core_, command.words(), {{}, nullptr}, as_number<bool>);
 }
@@ -291,7 +291,7 @@ Pending<std::vector<IndexInfo>> Client::indexes() {
 
 Pending<Page> Client::find(std::string_view index, const FindOptions& options,
                            const GetOptions& how) {
-  Command command = {"KV.FIND", index};
+  CommandBuilder command = {"KV.FIND", index};
   command.add_if("EQUALS", options.equals);
   command.add_if("FROM", options.from);
   command.add_if("ABOVE", options.above);

@@ -146,9 +146,9 @@ class LockBackend {
                                         const IsOver& is_over);
 };
 
-// VerbBackend: the code that the embedded and the remote backend share. It maps each operation to a
-// command or query ("verb") of the lock service and interprets the result. The derived class `Self`
-// handles transport and retries, by providing this function:
+// VerbLockBackend: the code that the embedded and the remote backend share. It maps each operation
+// to a command or query ("verb") of the lock service and interprets the result. The derived class
+// `Self` handles transport and retries, by providing this function:
 //
 //   Result<T> call<T>(verb, asker, once, take)
 //
@@ -165,9 +165,9 @@ namespace lock = service::lock;
 [[nodiscard]] lock::Upgrade upgrade_of(const AcquireRequest& claim, const lock::OwnerRef& who);
 
 template <class Self>
-class VerbBackend : public LockBackend {
+class VerbLockBackend : public LockBackend {
  public:
-  explicit VerbBackend(const LockSessionOptions& options)
+  explicit VerbLockBackend(const LockSessionOptions& options)
       : domain_(options.domain), owner_(options.owner) {}
 
   Result<Duration> lease() override {

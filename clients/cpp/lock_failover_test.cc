@@ -113,7 +113,7 @@ class LeaderIsKilled : public ::testing::Test {
   // Returns the leader of the group that serves a GET of `target`.
   [[nodiscard]] uint32_t leader_of(const std::string& target) const {
     client::HttpClient http({.nodes = http_, .timeout = cluster_.timeout});
-    const Result<client::Answer> answer = http.call({.target = target, .idempotent = true});
+    const Result<client::HttpResponse> answer = http.call({.target = target, .idempotent = true});
     EXPECT_TRUE(answer.ok()) << answer.status().to_string();
     const std::string text(answer.ok() ? answer->header("Quorate-Node").value_or("") : "");
     uint32_t leader = 0;

@@ -46,10 +46,10 @@ bool passes_for_claim(const Status& error) {
          error.code() != Code::kDeadlock;
 }
 
-class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
+class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend> {
  public:
-  RemoteBackend(std::unique_ptr<wire::ClientCore> core, const LockSessionOptions& session)
-      : VerbBackend(session),
+  RemoteLockBackend(std::unique_ptr<wire::ClientCore> core, const LockSessionOptions& session)
+      : VerbLockBackend(session),
         domain_word_(std::to_string(session.domain)),
         lease_(session.lease),
         core_(std::move(core)) {}
@@ -68,31 +68,31 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
       request->deadline += request->waits;
       request->passes = passes_for_claim;
       const Response response = exchange(request, is_over);
-      const auto said = client::received<lock::AcquireResult>(response.body);
-      if (said.ok()) {
+      const auto acquire_result = client::received<lock::AcquireResult>(response.body);
+      if (acquire_result.ok()) {
         // Every grant has a fencing token, so a successful response without one is invalid.
-        if (said->token.none()) {
+        if (acquire_result->token.none()) {
           return wire::not_expected({});
         }
-        return said->token.value();
+        return acquire_result->token.value();
       }
-      if (locks::is_forgotten(said.status())) {
+      if (locks::is_forgotten(acquire_result.status())) {
         const Result<uint64_t> token = resume(claim, end, is_over);
         if (!token.ok() || *token != 0) {
           return token;
         }
-      } else if (response.was_cut && client::is_wait_given_up(said.status()) &&
+      } else if (response.was_cut && client::is_wait_given_up(acquire_result.status()) &&
                  left_until(end) > Duration()) {
         std::this_thread::sleep_for(kPause);
         claim.begin(left_until(end));
       } else {
-        return said.status();
+        return acquire_result.status();
       }
     }
   }
 
  private:
-  friend VerbBackend;
+  friend VerbLockBackend;
 
   struct Response {
     Result<std::shared_ptr<client::ResponseBody>> body;
@@ -195,7 +195,7 @@ Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& c
   if (!is_named) {
     options.owner = new_owner();
   }
-  auto backend = std::make_unique<RemoteBackend>(std::move(*core), options);
+  auto backend = std::make_unique<RemoteLockBackend>(std::move(*core), options);
   return State::open(std::make_unique<State>(std::move(backend), std::move(options), is_named));
 }
 

@@ -153,8 +153,9 @@ TEST_F(RemoteLocks, an_upgrade_updates_the_token_of_the_held_lock) {
 }
 
 TEST_F(RemoteLocks, the_owner_of_a_force_released_lock_is_notified_and_keeps_its_other_locks) {
-  std::atomic<int> told = 0;
-  const auto a = session({.lease = Duration::seconds(6), .on_lost = [&told] { ++told; }});
+  std::atomic<int> notify_count = 0;
+  const auto a =
+      session({.lease = Duration::seconds(6), .on_lost = [&notify_count] { ++notify_count; }});
   const Result<LockGuard> one = a->acquire("one");
   const Result<LockGuard> two = a->acquire("two");
   ASSERT_TRUE(one.ok() && two.ok());
@@ -162,12 +163,12 @@ TEST_F(RemoteLocks, the_owner_of_a_force_released_lock_is_notified_and_keeps_its
     (void)client::HttpClient({.nodes = {"127.0.0.1:" + std::to_string(database_->http_port())}})
         .call({.method = "POST", .target = std::string("/v1/locks/") + name + "/break"});
   };
-  const auto wait_until_told = [&told](int times) {
+  const auto wait_until_told = [&notify_count](int times) {
     const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(30);
-    while (told < times && std::chrono::steady_clock::now() < end) {
+    while (notify_count < times && std::chrono::steady_clock::now() < end) {
       std::this_thread::sleep_for(std::chrono::milliseconds(5));
     }
-    return told.load();
+    return notify_count.load();
   };
   breaks("one");
   EXPECT_EQ(wait_until_told(1), 1);
@@ -419,19 +420,19 @@ TEST_F(RemoteLocks, a_client_that_is_suspended_for_longer_than_its_lease_loses_i
 }
 
 TEST_F(RemoteLocks, a_session_renews_its_lease_and_expires_when_no_node_is_reachable) {
-  std::atomic<int> told = 0;
+  std::atomic<int> notify_count = 0;
   cluster_.timeout = Duration::millis(500);
-  const auto a = session({.lease = Duration::seconds(4), .on_lost = [&] { ++told; }});
+  const auto a = session({.lease = Duration::seconds(4), .on_lost = [&] { ++notify_count; }});
   const Result<LockGuard> held = a->acquire("x");
   std::this_thread::sleep_for(std::chrono::milliseconds(4'500));
   EXPECT_FALSE(a->lost());
   EXPECT_EQ(a->holder("x")->first, a->owner());
   database_.reset();
-  for (int tries = 0; tries < 3'000 && told == 0; ++tries) {
+  for (int tries = 0; tries < 3'000 && notify_count == 0; ++tries) {
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
   EXPECT_TRUE(a->lost() && held->lost());
-  EXPECT_EQ(told, 1);
+  EXPECT_EQ(notify_count, 1);
   EXPECT_EQ(LockSession::connect(cluster_, {}).status().code(), Code::kUnavailable);
   EXPECT_EQ(LockSession::connect({.nodes = {}}, {}).status().code(), Code::kInvalidArgument);
 }

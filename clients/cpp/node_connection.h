@@ -34,9 +34,9 @@ using Time = std::chrono::steady_clock::time_point;
 class NodeConnection;
 
 // The receiver for a request with many replies, such as a watch. It has a dedicated connection.
-class Stream {
+class PushReceiver {
  public:
-  virtual ~Stream() = default;
+  virtual ~PushReceiver() = default;
   virtual void on_event(Reply event) = 0;
   // Backpressure: if this returns false, the connection is not read until ClientCore::resume().
   [[nodiscard]] virtual bool has_room() = 0;
@@ -63,7 +63,7 @@ struct Request {
   bool writes = false;
   Time deadline;
   UniqueFunction<void(ParsedReply)> done;  // called once with the result, and empty afterwards
-  std::shared_ptr<Stream> stream;          // set for a watch; `done` then reports only its end
+  std::shared_ptr<PushReceiver> stream;    // set for a watch; `done` then reports only its end
   // How long the command may block at the node. No other request uses the connection meanwhile.
   std::chrono::milliseconds waits{};
   // A read timeout for this request: the connection is dropped if the node sends nothing for this

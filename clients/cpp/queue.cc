@@ -34,7 +34,7 @@ Result<Messages> as_messages(Reply reply) {
                         .priority = each.priority,
                         .deliveries = each.deliveries,
                         .produced_at_ms = each.produced_at.millis()});
-    for (const queue::Header& header : each.headers) {
+    for (const queue::MessageHeader& header : each.headers) {
       messages.back().headers.emplace_back(header.name, header.value);
     }
   }

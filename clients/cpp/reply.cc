@@ -30,7 +30,7 @@ Reply text_reply(std::string_view text) {
 Status status_of_error(std::string_view text) {
   const std::string_view word = text.substr(0, text.find(' '));
   Code code = Code::kInvalidArgument;
-  for (const CodeRow& row : code_table()) {
+  for (const StatusCodeInfo& row : code_table()) {
     if (row.resp == word && row.code != Code::kOk) {
       code = row.code;
     }
@@ -67,7 +67,7 @@ ReplyParser::ParseStatus ReplyParser::parse(std::string_view& bytes, ParsedReply
         out = std::move(one);
         return ParseStatus::kReply;
       }
-      OpenArray& around = open_.back();
+      PartialArray& around = open_.back();
       if (one.ok()) {
         around.array.items.push_back(std::move(*one));
       } else {

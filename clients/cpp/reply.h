@@ -31,7 +31,7 @@ class ReplyParser {
   [[nodiscard]] ParseStatus parse(std::string_view& bytes, ParsedReply& out);
 
  private:
-  struct OpenArray {
+  struct PartialArray {
     Reply array;
     size_t left;
   };
@@ -41,7 +41,7 @@ class ReplyParser {
                                  ParsedReply& out);
   [[nodiscard]] ParseStatus array(std::string_view number, ParsedReply& out);
 
-  std::vector<OpenArray> open_;  // incomplete arrays, the innermost last
+  std::vector<PartialArray> open_;  // incomplete arrays, the innermost last
 };
 
 [[nodiscard]] Status status_of_error(std::string_view text);

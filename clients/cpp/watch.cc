@@ -44,7 +44,7 @@ Change change_of(Reply& event) {
 
 // Receives the events of one watch from the server. The streaming request that delivers them and
 // the user's Watch share ownership of this object.
-class RemoteWatch final : public Watch::State, public wire::Stream {
+class RemoteWatch final : public Watch::State, public wire::PushReceiver {
  public:
   RemoteWatch(std::string_view prefix, std::string_view after, Begun begun)
       : State(after), prefix_(prefix), cursor_(after), begun_(std::move(begun)) {}

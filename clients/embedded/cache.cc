@@ -123,7 +123,7 @@ Result<std::vector<Cache::Value>> Cache::get_many(const Keys& keys) {
   }
   return state_->ask<std::vector<Value>>(
       cached::GetMany{state_->name, {keys.begin(), keys.end()}}, {},
-      [](const cached::Entries& found) {
+      [](const cached::EntryList& found) {
         std::vector<Value> values;
         for (const cached::Entry& entry : found.entries) {
           values.push_back(entry.version == 0 ? Value() : Value(std::string(entry.value)));
@@ -159,7 +159,7 @@ Result<std::vector<CacheUsage>> Cache::stats() {
   return state_->ask<std::vector<CacheUsage>>(
       cached::Info{state_->name}, {}, [](const cached::RegionInfo& region) {
         std::vector<CacheUsage> nodes;
-        for (const cached::Usage& node : region.nodes) {
+        for (const cached::RegionUsageStats& node : region.nodes) {
           nodes.push_back({node.node, node.entries, node.bytes, node.hits, node.misses,
                            node.evictions, node.invalidations, node.messages, node.modified,
                            node.exclusive, node.shared, node.invalid});
@@ -204,10 +204,10 @@ Result<std::string> Cache::get_or_load(std::string_view key,
     }
     Result<std::string> value = load();
     RETURN_IF_ERROR(value);
-    const Result<uint64_t> stored =
-        state_->ask<uint64_t>(cached::CompleteLoad{state_->name, key, *value,
-                                                   cached::LoadNumber(right->number), options.ttl},
-                              {}, [](const cached::PutResult& written) { return written.version; });
+    const Result<uint64_t> stored = state_->ask<uint64_t>(
+        cached::CompleteLoad{state_->name, key, *value, cached::LoadAttemptId(right->number),
+                             options.ttl},
+        {}, [](const cached::PutResult& written) { return written.version; });
     if (stored.status().code() != Code::kPreconditionFailed) {
       if (!stored.ok()) {
         return stored.status();

@@ -103,15 +103,16 @@ TEST_F(Embedded, an_embedded_node_also_serves_http_clients) {
   const std::unique_ptr<Database> database = open(true);
   client::HttpClient http(
       {.nodes = {"127.0.0.1:1", "127.0.0.1:" + std::to_string(database->http_port())}});
-  const Result<client::Answer> put = http.call({.method = "PUT",
-                                                .target = "/v1/kv/a%2Fb",
-                                                .body = std::string("\0x", 2),
-                                                .headers = {{"Idempotency-Key", "1"}},
-                                                .idempotent = true});
+  const Result<client::HttpResponse> put = http.call({.method = "PUT",
+                                                      .target = "/v1/kv/a%2Fb",
+                                                      .body = std::string("\0x", 2),
+                                                      .headers = {{"Idempotency-Key", "1"}},
+                                                      .idempotent = true});
   ASSERT_TRUE(put.ok()) << put.status().to_string();
   EXPECT_GT(put->tries, 1) << "the first node of the list is not there";
   EXPECT_EQ(database->get("a/b")->value, std::string("\0x", 2));
-  const Result<client::Answer> none = http.call({.target = "/v1/kv/none", .idempotent = true});
+  const Result<client::HttpResponse> none =
+      http.call({.target = "/v1/kv/none", .idempotent = true});
   EXPECT_EQ(none.status().code(), Code::kNotFound);
 }
 

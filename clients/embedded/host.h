@@ -16,12 +16,12 @@
 
 #include "coherence/lines.h"
 #include "kv/watches.h"
-#include "listener/wait_timer.h"
+#include "listener/poll_timer.h"
 #include "os/clock.h"
 #include "os/loop.h"
 #include "quorate/database.h"
 #include "quorate/watch.h"
-#include "server/log.h"
+#include "server/logger.h"
 #include "server/node_runtime.h"
 
 namespace quorate {
@@ -37,7 +37,7 @@ class LocalWatches {
   LocalWatches(kv::Api& api, os::Loop& loop)
       : loop_(loop),
         watches_(api),
-        timer_(watches_.loop(), loop.clock(), loop, listener::WaitTimer::PollMode::kYielding) {}
+        timer_(watches_.loop(), loop.clock(), loop, listener::PollTimer::PollMode::kYielding) {}
 
   // Starts a watch after the cursor `after`, or from now on if that is empty.
   void start(kv::KeyspaceId keyspace, const std::string& prefix, const std::string& after,
@@ -46,7 +46,7 @@ class LocalWatches {
  private:
   os::Loop& loop_;
   kv::Watches watches_;
-  listener::WaitTimer timer_;
+  listener::PollTimer timer_;
 };
 
 class Host {
@@ -76,7 +76,7 @@ class Host {
 
   // Protects the node's cache, which application threads read directly on a cache hit. They hold
   // the lock only for one lookup.
-  class LineLock final : public coherence::CacheMutex {
+  class HostCacheMutex final : public coherence::CacheMutex {
    public:
     void begin() override { mutex_.lock(); }
     void end() override { mutex_.unlock(); }
@@ -87,8 +87,8 @@ class Host {
 
   const server::Config config_;
   const os::Clock clock_;
-  const server::Log log_;
-  LineLock line_lock_;
+  const server::Logger log_;
+  HostCacheMutex line_lock_;
   server::NodeRuntime* assembly_ =
       nullptr;  // assembly_ and watches_ are owned by run(), on thread_
   LocalWatches* watches_ = nullptr;
@@ -134,7 +134,7 @@ struct Database::State {
 // Returns a callback for the key-value store. The callback converts the store's result with
 // `make(answer, origin)`, and passes the converted value to `done`.
 template <class T, class Make>
-auto told(Database::Done<T> done, Make make) {
+auto adapt_callback(Database::Done<T> done, Make make) {
   return [done = std::move(done), make](const auto& answer,
                                         const state::AnswerOrigin& origin) mutable {
     if (answer.ok()) {

@@ -8,7 +8,7 @@
 #include "clients/embedded/host.h"
 #include "kv/api.h"
 #include "quorate/database.h"
-#include "resp/txn_arguments.h"
+#include "resp/txn_argument_parser.h"
 
 namespace quorate {
 
@@ -27,7 +27,7 @@ kv::WriteOptions common_options(const Options& options) {
   write.fence = {verb::DomainId(options.fence.domain), options.fence.lock,
                  Token(options.fence.token)};
   if (!options.idempotency_key.empty()) {
-    write.key = state::CommandKey::of(options.idempotency_key);
+    write.key = state::IdempotencyKey::of(options.idempotency_key);
   }
   return write;
 }
@@ -65,11 +65,11 @@ kv::Expiration lifetime_of(Duration ttl) {
 }
 
 // Returns invalid_argument if more than one condition is set.
-Result<kv::Condition> condition_of(const PutOptions& options) {
-  using Kind = kv::Condition::Kind;
-  kv::Condition condition;
+Result<kv::WriteCondition> condition_of(const PutOptions& options) {
+  using Kind = kv::WriteCondition::Kind;
+  kv::WriteCondition condition;
   int wanted = 0;
-  const auto want = [&](bool is_wanted, const kv::Condition& each) {
+  const auto want = [&](bool is_wanted, const kv::WriteCondition& each) {
     if (is_wanted) {
       condition = each;
     }
@@ -140,50 +140,52 @@ std::vector<std::string_view> views_of(const Database::Keys& keys) {
 
 void Database::put_async(std::string key, std::string value, PutOptions options,
                          Done<WriteResult> done) {
-  state_->run<WriteResult>(std::move(done), [key = std::move(key), value = std::move(value),
-                                             options = std::move(options)](kv::Api& api,
-                                                                           kv::KeyspaceId keyspace,
-                                                                           Done<WriteResult> tell) {
-    const Result<kv::Condition> condition = condition_of(options);
-    if (!condition.ok()) {
-      tell(condition.status());
-      return;
-    }
-    api.write(
-        kv::Put{keyspace, key, value, lifetime_of(options), *condition}, write_options(options),
-        told<WriteResult>(std::move(tell), [](const kv::PutResult& it, const state::AnswerOrigin&) {
-          return WriteResult{it.version, it.revision.value()};
-        }));
-  });
+  state_->run<WriteResult>(
+      std::move(done),
+      [key = std::move(key), value = std::move(value), options = std::move(options)](
+          kv::Api& api, kv::KeyspaceId keyspace, Done<WriteResult> tell) {
+        const Result<kv::WriteCondition> condition = condition_of(options);
+        if (!condition.ok()) {
+          tell(condition.status());
+          return;
+        }
+        api.write(kv::Put{keyspace, key, value, lifetime_of(options), *condition},
+                  write_options(options),
+                  adapt_callback<WriteResult>(
+                      std::move(tell), [](const kv::PutResult& it, const state::AnswerOrigin&) {
+                        return WriteResult{it.version, it.revision.value()};
+                      }));
+      });
 }
 
 void Database::get_async(std::string key, GetOptions options, Done<Entry> done) {
   state_->run<Entry>(std::move(done), [key = std::move(key), options](
                                           kv::Api& api, kv::KeyspaceId keyspace, Done<Entry> tell) {
     api.get({keyspace, key}, read_options(options),
-            told<Entry>(std::move(tell),
-                        [](const kv::GetResult& found, const state::AnswerOrigin& origin) {
-                          return entry_of(found.item, origin);
-                        }));
+            adapt_callback<Entry>(
+                std::move(tell), [](const kv::GetResult& found, const state::AnswerOrigin& origin) {
+                  return entry_of(found.item, origin);
+                }));
   });
 }
 
 Result<bool> Database::remove_if(std::string key, PutOptions conditions) {
   return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    const Result<kv::Condition> condition = condition_of(conditions);
+    const Result<kv::WriteCondition> condition = condition_of(conditions);
     if (!condition.ok()) {
       done(condition.status());
       return;
     }
     api.write(kv::Delete{keyspace, key, *condition}, write_options(conditions),
-              told<bool>(std::move(done), kAny));
+              adapt_callback<bool>(std::move(done), kAny));
   });
 }
 
 void Database::remove_async(std::string key, WriteOptions options, Done<bool> done) {
   state_->run<bool>(std::move(done), [key = std::move(key), options = std::move(options)](
                                          kv::Api& api, kv::KeyspaceId keyspace, Done<bool> tell) {
-    api.write(kv::Delete{keyspace, key}, write_options(options), told<bool>(std::move(tell), kAny));
+    api.write(kv::Delete{keyspace, key}, write_options(options),
+              adapt_callback<bool>(std::move(tell), kAny));
   });
 }
 
@@ -203,13 +205,14 @@ Result<bool> Database::persist(std::string key, WriteOptions options) {
 
 void Database::increment_async(std::string key, int64_t by, WriteOptions options,
                                Done<int64_t> done) {
-  state_->run<int64_t>(std::move(done), [key = std::move(key), by, options = std::move(options)](
-                                            kv::Api& api, kv::KeyspaceId keyspace,
-                                            Done<int64_t> tell) {
-    api.write(kv::Increment{keyspace, key, by}, write_options(options),
-              told<int64_t>(std::move(tell), [](const kv::IncrementResult& it,
-                                                const state::AnswerOrigin&) { return it.value; }));
-  });
+  state_->run<int64_t>(
+      std::move(done), [key = std::move(key), by, options = std::move(options)](
+                           kv::Api& api, kv::KeyspaceId keyspace, Done<int64_t> tell) {
+        api.write(kv::Increment{keyspace, key, by}, write_options(options),
+                  adapt_callback<int64_t>(std::move(tell),
+                                          [](const kv::IncrementResult& it,
+                                             const state::AnswerOrigin&) { return it.value; }));
+      });
 }
 
 void Database::rate_limit_async(std::string name, RateLimit limit, WriteOptions options,
@@ -220,7 +223,7 @@ void Database::rate_limit_async(std::string name, RateLimit limit, WriteOptions 
         api.write(
             kv::RateLimit{keyspace, name, limit.burst, limit.tokens, limit.period, limit.cost},
             write_options(options),
-            told<RateLimitResult>(
+            adapt_callback<RateLimitResult>(
                 std::move(tell), [](const kv::RateLimitResult& it, const state::AnswerOrigin&) {
                   return RateLimitResult{it.allowed, it.tokens_left, it.retry_after};
                 }));
@@ -233,8 +236,8 @@ void Database::put_many_async(Pairs pairs, PutOptions options, Done<uint64_t> do
   state_->run<uint64_t>(
       std::move(done), [pairs = std::move(pairs), options = std::move(options)](
                            kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> tell) {
-        using Kind = kv::Condition::Kind;
-        const Result<kv::Condition> condition = condition_of(options);
+        using Kind = kv::WriteCondition::Kind;
+        const Result<kv::WriteCondition> condition = condition_of(options);
         if (!condition.ok() || (condition->kind != Kind::kNone && !options.if_absent)) {
           tell(Status(Code::kInvalidArgument, "a batch supports no condition except if_absent"));
           return;
@@ -243,38 +246,39 @@ void Database::put_many_async(Pairs pairs, PutOptions options, Done<uint64_t> do
         for (const auto& [key, value] : pairs) {
           command.items.push_back({key, value, lifetime_of(options)});
         }
-        api.put_many(command, write_options(options), told<uint64_t>(std::move(tell), kCount));
+        api.put_many(command, write_options(options),
+                     adapt_callback<uint64_t>(std::move(tell), kCount));
       });
 }
 
 void Database::get_many_async(Keys keys, GetOptions options, Done<Entries> done) {
-  state_->run<Entries>(
-      std::move(done),
-      [keys = std::move(keys), options](kv::Api& api, kv::KeyspaceId keyspace, Done<Entries> tell) {
-        api.get_many({keyspace, views_of(keys)}, read_options(options),
-                     told<Entries>(std::move(tell), [](const kv::GetManyResult& found,
-                                                       const state::AnswerOrigin& origin) {
-                       Entries entries;
-                       for (const kv::Item& item : found.items) {
-                         entries.push_back(item.found() ? std::optional(entry_of(item, origin))
-                                                        : std::nullopt);
-                       }
-                       return entries;
-                     }));
-      });
+  state_->run<Entries>(std::move(done), [keys = std::move(keys), options](kv::Api& api,
+                                                                          kv::KeyspaceId keyspace,
+                                                                          Done<Entries> tell) {
+    api.get_many(
+        {keyspace, views_of(keys)}, read_options(options),
+        adapt_callback<Entries>(std::move(tell), [](const kv::GetManyResult& found,
+                                                    const state::AnswerOrigin& origin) {
+          Entries entries;
+          for (const kv::Item& item : found.items) {
+            entries.push_back(item.found() ? std::optional(entry_of(item, origin)) : std::nullopt);
+          }
+          return entries;
+        }));
+  });
 }
 
 Result<uint64_t> Database::remove_many(Keys keys, WriteOptions options) {
   return state_->ask<uint64_t>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
     api.delete_many({keyspace, views_of(keys)}, write_options(options),
-                    told<uint64_t>(std::move(done), kCount));
+                    adapt_callback<uint64_t>(std::move(done), kCount));
   });
 }
 
 Result<uint64_t> Database::touch_many(Keys keys, Duration ttl, WriteOptions options) {
   return state_->ask<uint64_t>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
     api.touch_many({keyspace, lifetime_of(ttl), views_of(keys)}, write_options(options),
-                   told<uint64_t>(std::move(done), kCount));
+                   adapt_callback<uint64_t>(std::move(done), kCount));
   });
 }
 
@@ -400,21 +404,22 @@ Result<Page> Database::scan(ScanOptions options, GetOptions how) {
     range = kv::range_behind(range, options.after, options.backwards, behind);
   }
   return state_->ask<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
-    api.scan(
-        {keyspace, range, options.backwards, !options.keys_only, options.limit}, read_options(how),
-        told<Page>(std::move(done), [](const kv::ScanPage& it, const state::AnswerOrigin& origin) {
-          Page page;
-          page.resume = it.resume;
-          for (const kv::Item& item : it.items) {
-            page.items.push_back({std::string(item.key), entry_of(item, origin)});
-          }
-          return page;
-        }));
+    api.scan({keyspace, range, options.backwards, !options.keys_only, options.limit},
+             read_options(how),
+             adapt_callback<Page>(
+                 std::move(done), [](const kv::ScanPage& it, const state::AnswerOrigin& origin) {
+                   Page page;
+                   page.resume = it.resume;
+                   for (const kv::Item& item : it.items) {
+                     page.items.push_back({std::string(item.key), entry_of(item, origin)});
+                   }
+                   return page;
+                 }));
   });
 }
 
 Result<Page> Database::find(std::string index, FindOptions options, GetOptions how) {
-  const Result<kv::FindBounds> bounds =
+  const Result<kv::IndexScanRange> bounds =
       kv::bounds_of({options.equals, options.from, options.above, options.to, options.below});
   RETURN_IF_ERROR(bounds);
   return state_->ask<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
@@ -427,7 +432,7 @@ Result<Page> Database::find(std::string index, FindOptions options, GetOptions h
               .with_values = !options.keys_only,
               .limit = options.limit},
              read_options(how),
-             told<Page>(
+             adapt_callback<Page>(
                  std::move(done), [](const kv::FindResult& it, const state::AnswerOrigin& origin) {
                    Page page;
                    page.resume = it.resume;
@@ -443,29 +448,30 @@ Result<Page> Database::find(std::string index, FindOptions options, GetOptions h
 
 Result<bool> Database::create_index(std::string index, std::string field, bool unique) {
   return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    api.create_index({keyspace, index, field, unique}, {}, told<bool>(std::move(done), kChanged));
+    api.create_index({keyspace, index, field, unique}, {},
+                     adapt_callback<bool>(std::move(done), kChanged));
   });
 }
 
 Result<bool> Database::drop_index(std::string index) {
   return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    api.drop_index({keyspace, index}, {}, told<bool>(std::move(done), kChanged));
+    api.drop_index({keyspace, index}, {}, adapt_callback<bool>(std::move(done), kChanged));
   });
 }
 
 Result<std::vector<IndexInfo>> Database::indexes() {
   using Infos = std::vector<IndexInfo>;
   return state_->ask<Infos>([](kv::Api& api, kv::KeyspaceId keyspace, Done<Infos> done) {
-    api.indexes(
-        {keyspace}, {},
-        told<Infos>(std::move(done), [](const kv::IndexList& list, const state::AnswerOrigin&) {
-          Infos infos;
-          for (const kv::IndexList::Index& it : list.indexes) {
-            infos.push_back({std::string(it.name), std::string(it.path), it.unique,
-                             std::string(kv::name_of(it.stage)), it.entries});
-          }
-          return infos;
-        }));
+    api.indexes({keyspace}, {},
+                adapt_callback<Infos>(
+                    std::move(done), [](const kv::IndexList& list, const state::AnswerOrigin&) {
+                      Infos infos;
+                      for (const kv::IndexList::Index& it : list.indexes) {
+                        infos.push_back({std::string(it.name), std::string(it.path), it.unique,
+                                         std::string(kv::name_of(it.stage)), it.entries});
+                      }
+                      return infos;
+                    }));
   });
 }
 
@@ -509,7 +515,7 @@ Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
   std::vector<KeyspaceInfo> all;
   for (bool more = true; more;) {
     const std::string after = all.empty() ? "" : all.back().name;
-    const auto page = ask_keyspaces<kv::Keyspaces::List>(
+    const auto page = ask_keyspaces<kv::Keyspaces::KeyspacePage>(
         *state_->host,
         [&](kv::Keyspaces& it, auto done) { it.list(after, kKeyspacesOfPage, std::move(done)); });
     RETURN_IF_ERROR(page);
@@ -527,14 +533,14 @@ Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
 // writer. So Database and Client support the same commands in a transaction
 // (docs/decisions/redis.md).
 
-using resp::TxnArguments;
+using resp::TxnArgumentParser;
 
 namespace {
 
-Result<TxnResult> done_of(const kv::BatchResult& ran) {
+Result<TxnResult> done_of(const kv::RedisBatchResult& ran) {
   std::string bytes;
-  resp::Reply reply(bytes, 2);
-  TxnArguments::write(ran, reply);
+  resp::ReplyWriter reply(bytes, 2);
+  TxnArgumentParser::write(ran, reply);
   wire::ReplyParser parser;
   wire::ParsedReply parsed = Reply{};
   std::string_view rest = bytes;
@@ -549,9 +555,9 @@ Result<TxnResult> done_of(const kv::BatchResult& ran) {
 
 // Returns the slot of the first key, or an error if the keys are in different groups.
 Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace,
-                              const TxnArguments& words) {
+                              const TxnArgumentParser& words) {
   redis::KeyUses uses;
-  for (const TxnArguments::TxnCommand& step : words.steps()) {
+  for (const TxnArgumentParser::TxnCommand& step : words.steps()) {
     step.command->add_keys(step.arguments, uses);
   }
   const uint16_t slot = uses.empty() ? 0 : slot_of(uses.front().key);
@@ -570,9 +576,9 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnResult> done) {
   state_->run<TxnResult>(
       std::move(done), [txn = std::move(txn), options = std::move(options)](
                            kv::Api& api, kv::KeyspaceId keyspace, Done<TxnResult> tell) {
-        wire::Command command = {"KV.TXN"};
+        wire::CommandBuilder command = {"KV.TXN"};
         command.add(txn);
-        TxnArguments words;
+        TxnArgumentParser words;
         const std::string error = words.read(resp::Arguments(command.words()).subspan(1));
         const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
         if (!error.empty() || !slot.ok()) {
@@ -588,7 +594,7 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnResult> done) {
         run.db = kv::db_of(keyspace);
         run.access = api.access_of(nullptr, keyspace, *slot, false);
         api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
-                [tell = std::move(tell)](const Result<kv::BatchResult>& ran,
+                [tell = std::move(tell)](const Result<kv::RedisBatchResult>& ran,
                                          const state::AnswerOrigin&) mutable {
                   if (ran.ok()) {
                     tell(done_of(*ran));

@@ -34,10 +34,10 @@ std::string new_owner() {
   return "embedded:" + std::to_string(getpid()) + ":" + std::to_string(random());
 }
 
-class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
+class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBackend> {
  public:
-  EmbeddedBackend(Database& database, const LockSessionOptions& options)
-      : VerbBackend(options),
+  EmbeddedLockBackend(Database& database, const LockSessionOptions& options)
+      : VerbLockBackend(options),
         database_(database),
         timeout_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
 
@@ -68,7 +68,7 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
   }
 
  private:
-  friend VerbBackend;
+  friend VerbLockBackend;
 
   // Makes the call on the node's thread and waits for the result. Cleanup calls (kReleaser) get a
   // short timeout, because they may come from the thread that renews the lease. If that thread were
@@ -101,8 +101,8 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
   // Returns the idempotency key. A retry also carries the time since the first attempt, so that the
   // cluster can reject a retry whose key may have expired. The call's timeout is added to that age,
   // because the command may take that much longer to be applied.
-  static state::CommandKey key_of(const locks::IdempotencyKey& once, bool is_repeated) {
-    const auto key = state::CommandKey::of(once.key);
+  static state::IdempotencyKey key_of(const locks::IdempotencyKey& once, bool is_repeated) {
+    const auto key = state::IdempotencyKey::of(once.key);
     const Duration age = Duration::nanos((Clock::now() - once.sent).count());
     if (is_repeated) {
       return state::repeated(key, age + kTimeout);
@@ -153,7 +153,7 @@ Result<std::unique_ptr<LockSession>> LockSession::open(Database& database,
   if (!is_named) {
     options.owner = new_owner();
   }
-  auto backend = std::make_unique<EmbeddedBackend>(database, options);
+  auto backend = std::make_unique<EmbeddedLockBackend>(database, options);
   return State::open(std::make_unique<State>(std::move(backend), std::move(options), is_named));
 }
 

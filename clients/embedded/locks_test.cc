@@ -186,8 +186,9 @@ TEST_F(EmbeddedLocks, locks_of_other_owners_can_be_inspected_and_force_released)
 }
 
 TEST_F(EmbeddedLocks, a_session_renews_its_lease_and_loses_its_locks_when_its_owner_is_closed) {
-  std::atomic<int> told = 0;
-  const auto a = session({.owner = "a", .lease = Duration::seconds(3), .on_lost = [&] { ++told; }});
+  std::atomic<int> notify_count = 0;
+  const auto a =
+      session({.owner = "a", .lease = Duration::seconds(3), .on_lost = [&] { ++notify_count; }});
   const Result<LockGuard> held = a->acquire("x");
   std::this_thread::sleep_for(std::chrono::milliseconds(3'500));
   EXPECT_FALSE(a->lost());
@@ -202,7 +203,7 @@ TEST_F(EmbeddedLocks, a_session_renews_its_lease_and_loses_its_locks_when_its_ow
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
   EXPECT_TRUE(a->lost() && held->lost());
-  EXPECT_EQ(told, 1);
+  EXPECT_EQ(notify_count, 1);
   EXPECT_EQ(a->acquire("y", kNow).status().code(), Code::kLeaseLost);
 }
 

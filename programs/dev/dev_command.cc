@@ -73,8 +73,8 @@ constexpr int kPortOffsetMax = 50'000;
 // groups to another one first, which is pointless when all nodes are stopping.
 constexpr int kStopSignal = SIGUSR1;
 
-struct Child {
-  explicit Child(int n) : number(n) {}
+struct NodeProcess {
+  explicit NodeProcess(int n) : number(n) {}
 
   int number = 0;
   pid_t pid = 0;
@@ -225,11 +225,11 @@ Words arguments_of(int number, const DevOptions& options) {
   return words;
 }
 
-class Cluster {
+class DevCluster {
  public:
   // `config` is the configuration of one of the nodes. It is used only for settings that all nodes
   // share, such as TLS and access control.
-  Cluster(DevOptions options, Config config)
+  DevCluster(DevOptions options, Config config)
       : options_(std::move(options)), config_(std::move(config)) {
     colours_ = isatty(STDOUT_FILENO) == 1;
     for (int n = 1; n <= options_.nodes; ++n) {
@@ -238,10 +238,10 @@ class Cluster {
   }
 
   int run() {
-    for (Child& child : children_) {
+    for (NodeProcess& child : children_) {
       start(child);
     }
-    while (std::any_of(children_.begin(), children_.end(), [](const Child& child) {
+    while (std::any_of(children_.begin(), children_.end(), [](const NodeProcess& child) {
       return child.pid != 0 || child.restart_at.has_value();
     })) {
       pump();
@@ -255,7 +255,7 @@ class Cluster {
   }
 
  private:
-  void start(Child& child) {
+  void start(NodeProcess& child) {
     std::array<int, 2> ends{};
     if (pipe2(ends.data(), O_CLOEXEC) != 0) {
       say("cannot make a pipe: " + std::string(std::strerror(errno)));
@@ -299,7 +299,7 @@ class Cluster {
   // caller notices signals and exited nodes promptly.
   void pump() {
     std::vector<pollfd> waiting;
-    for (const Child& child : children_) {
+    for (const NodeProcess& child : children_) {
       if (child.output >= 0) {
         waiting.push_back({child.output, POLLIN, 0});
       }
@@ -308,12 +308,12 @@ class Cluster {
     // itself. Use a shorter timeout while the nodes are stopping.
     const bool stopping = signals_sent_ > 0;
     poll(waiting.data(), waiting.size(), stopping ? 5 : 100);
-    for (Child& child : children_) {
+    for (NodeProcess& child : children_) {
       read_lines(child);
     }
   }
 
-  void read_lines(Child& child) {
+  void read_lines(NodeProcess& child) {
     std::array<char, 16384> bytes;
     while (child.output >= 0) {
       const ssize_t n = ::read(child.output, bytes.data(), bytes.size());
@@ -335,7 +335,7 @@ class Cluster {
 
   // Prints a log line with the node's name and a shortened time, and watches for "ready". Example:
   // "2026-01-31T12:00:00.123456Z info  ready node=1" -> "node1 | 12:00:00.123 info  ready node=1"
-  void show(Child& child, std::string_view line) {
+  void show(NodeProcess& child, std::string_view line) {
     static constexpr std::string_view kColours[] = {"\033[36m", "\033[32m", "\033[33m",
                                                     "\033[35m", "\033[34m", "\033[96m",
                                                     "\033[92m", "\033[93m", "\033[95m"};
@@ -365,21 +365,21 @@ class Cluster {
     int status = 0;
     for (pid_t pid; (pid = waitpid(-1, &status, WNOHANG)) > 0;) {
       const auto child = std::find_if(children_.begin(), children_.end(),
-                                      [pid](const Child& each) { return each.pid == pid; });
+                                      [pid](const NodeProcess& each) { return each.pid == pid; });
       if (child != children_.end()) {
         child->pid = 0;
         read_lines(*child);
         on_end(*child, status);
       }
     }
-    for (Child& child : children_) {
+    for (NodeProcess& child : children_) {
       if (child.restart_at && std::chrono::steady_clock::now() >= *child.restart_at) {
         start(child);
       }
     }
   }
 
-  void on_end(Child& child, int status) {
+  void on_end(NodeProcess& child, int status) {
     const std::string name = "node " + std::to_string(child.number);
     if (signals_sent_ > 0) {
       return;
@@ -408,7 +408,7 @@ class Cluster {
 
   void stop_all() {
     signals_sent_ = interrupts;
-    for (Child& child : children_) {
+    for (NodeProcess& child : children_) {
       child.restart_at.reset();
       if (child.pid != 0) {
         kill(child.pid, signals_sent_ > 1 && !failed_ ? SIGKILL : kStopSignal);
@@ -427,8 +427,9 @@ class Cluster {
   }
 
   void welcome() {
-    const bool all = std::all_of(children_.begin(), children_.end(),
-                                 [](const Child& child) { return child.ready || child.ended; });
+    const bool all = std::all_of(children_.begin(), children_.end(), [](const NodeProcess& child) {
+      return child.ready || child.ended;
+    });
     if (!all || welcomed_) {
       return;
     }
@@ -489,7 +490,7 @@ class Cluster {
 
   const DevOptions options_;
   const Config config_;
-  std::vector<Child> children_;
+  std::vector<NodeProcess> children_;
   int signals_sent_ = 0;
   bool colours_ = false;
   bool welcomed_ = false;
@@ -527,7 +528,7 @@ int dev_main(const Words& words) {
   action.sa_handler = on_interrupt;
   sigaction(SIGINT, &action, nullptr);
   sigaction(SIGTERM, &action, nullptr);
-  return Cluster(std::move(*options), *config).run();
+  return DevCluster(std::move(*options), *config).run();
 }
 
 }  // namespace quorate::server

@@ -19,10 +19,10 @@ struct Said {
   std::string error;
 };
 
-Said say(ExitCode (*run)(const std::vector<std::string>&, Io&),
+Said say(ExitCode (*run)(const std::vector<std::string>&, ConsoleIo&),
          const std::vector<std::string>& words) {
   Said response;
-  Io io;
+  ConsoleIo io;
   io.out = [&response](std::string_view text) { response.out += text; };
   io.error = [&response](std::string_view text) { response.error += text; };
   io.read_input = [] { return std::string("{\"key\":\"a\",\"value\":\"1\"}\nnot json\n"); };
@@ -30,7 +30,7 @@ Said say(ExitCode (*run)(const std::vector<std::string>&, Io&),
   return response;
 }
 
-constexpr Flag kFlags[] = {{"--ttl", "DURATION", "t"}, {"--force", "", "f"}};
+constexpr FlagSpec kFlags[] = {{"--ttl", "DURATION", "t"}, {"--force", "", "f"}};
 
 TEST(arguments, flags_may_appear_anywhere_before_a_double_dash) {
   const Result<Arguments> parsed = parse_arguments(
@@ -43,7 +43,7 @@ TEST(arguments, flags_may_appear_anywhere_before_a_double_dash) {
 }
 
 TEST(arguments, a_list_that_is_given_twice_has_the_items_of_both) {
-  constexpr Flag kGrant[] = {{"--grant", "GRANT,...", ""}};
+  constexpr FlagSpec kGrant[] = {{"--grant", "GRANT,...", ""}};
   const Result<Arguments> parsed = parse_arguments(
       {"--grant", "a,b", "--ttl", "1s", "--grant=c", "--ttl", "2s"}, kFlags, kGrant);
   ASSERT_TRUE(parsed.ok());
@@ -92,7 +92,7 @@ TEST(arguments, a_duration_outside_its_limits_is_refused) {
 }
 
 struct UsageRow {
-  ExitCode (*run)(const std::vector<std::string>&, Io&);
+  ExitCode (*run)(const std::vector<std::string>&, ConsoleIo&);
   std::vector<std::string> words;
   const char* error;
 };
@@ -185,7 +185,7 @@ TEST(commands, the_error_for_a_missing_file_names_the_file) {
 }
 
 struct FileRow {
-  ExitCode (*run)(const std::vector<std::string>&, Io&);
+  ExitCode (*run)(const std::vector<std::string>&, ConsoleIo&);
   std::vector<std::string> words;
   ExitCode exit;
 };
@@ -236,13 +236,13 @@ TEST(commands, help_fits_on_a_terminal_of_80_columns) {
 }
 
 TEST(completion, shell_completion_scripts_list_every_command_and_flag) {
-  const CompletionWord words[] = {{"kv", "keys", kv_commands()},
-                                  {"dev", "what's this", {}, {{"up", "x"}}, {{"--fast", "y"}}}};
+  const CompletionCommand words[] = {{"kv", "keys", kv_commands()},
+                                     {"dev", "what's this", {}, {{"up", "x"}}, {{"--fast", "y"}}}};
   for (const Shell shell : {Shell::kBash, Shell::kZsh}) {
     const std::string script = completion_script(shell, words);
     for (const Command& command : kv_commands()) {
       EXPECT_NE(script.find("'kv " + std::string(command.name) + "')"), std::string::npos);
-      for (const Flag& flag : command.flags) {
+      for (const FlagSpec& flag : command.flags) {
         EXPECT_NE(script.find(flag.name), std::string::npos) << flag.name;
       }
     }

@@ -260,7 +260,7 @@ Status LocalCluster::restart_node(int node) {
 void LocalCluster::await_reports() const {
   client::HttpClient http({.nodes = {addresses().front()}});
   for (int tries = 0; tries < kReportTries && !BlockedSignals::came(); ++tries) {
-    const Result<client::Answer> status = http.call({.target = "/cluster/status"});
+    const Result<client::HttpResponse> status = http.call({.target = "/cluster/status"});
     if (!status.ok() || status->body.find(R"("ready":false)") == std::string::npos) {
       return;
     }
@@ -305,7 +305,7 @@ Status LocalCluster::await_node(int node) const {
                                              WEXITED | WNOHANG | WNOWAIT) == 0 &&
                                       info.si_pid != 0);
   };
-  const Result<client::Answer> answer =
+  const Result<client::HttpResponse> answer =
       http.call({.target = "/readyz", .idempotent = true, .is_over = is_over});
   if (!answer.ok()) {
     return answer.status().saying("node " + std::to_string(node) +

@@ -47,22 +47,22 @@ struct TopLevelCommand {
   std::string_view heading = {};  // a section title, printed above this entry in the help
 };
 
-template <quorate::cli::ExitCode (*run)(const Words&, quorate::cli::Io&)>
+template <quorate::cli::ExitCode (*run)(const Words&, quorate::cli::ConsoleIo&)>
 int run_client(const Words& words) {
-  quorate::cli::Io io = quorate::cli::standard_io();
+  quorate::cli::ConsoleIo io = quorate::cli::standard_io();
   return static_cast<int>(run(words, io));
 }
 
 std::vector<CompletionItem> server_flags() {
   std::vector<CompletionItem> flags = {{"--config", "the configuration file"}};
-  for (const quorate::server::ConfigKey& key : quorate::server::config_keys()) {
+  for (const quorate::server::ConfigKeySpec& key : quorate::server::config_keys()) {
     flags.push_back({quorate::server::flag_of(key.name), std::string(key.help)});
   }
   flags.push_back({"--help", "show this help"});
   return flags;
 }
 
-std::span<const quorate::cli::Flag> restore_flags() {
+std::span<const quorate::cli::FlagSpec> restore_flags() {
   for (const quorate::cli::Command& command : quorate::cli::backup_commands()) {
     if (command.name == "restore") {
       return command.flags;
@@ -73,7 +73,7 @@ std::span<const quorate::cli::Flag> restore_flags() {
 
 std::vector<CompletionItem> test_flag_items() {
   std::vector<CompletionItem> flags;
-  for (const quorate::cli::Flag& flag : quorate::cli::test_flags()) {
+  for (const quorate::cli::FlagSpec& flag : quorate::cli::test_flags()) {
     flags.push_back({std::string(flag.name), std::string(flag.help)});
   }
   return flags;
@@ -82,11 +82,11 @@ std::vector<CompletionItem> test_flag_items() {
 const std::vector<TopLevelCommand>& topics();
 
 int run_completion(const Words& words) {
-  std::vector<quorate::cli::CompletionWord> known;
+  std::vector<quorate::cli::CompletionCommand> known;
   for (const TopLevelCommand& topic : topics()) {
     known.push_back({topic.name, topic.summary, topic.commands, topic.words, topic.flags});
   }
-  quorate::cli::Io io = quorate::cli::standard_io();
+  quorate::cli::ConsoleIo io = quorate::cli::standard_io();
   return static_cast<int>(quorate::cli::completion_main(known, words, io));
 }
 
@@ -94,7 +94,7 @@ bool asks_for_help(std::string_view word) {
   return word == "help" || word == "--help" || word == "-h";
 }
 
-quorate::cli::ExitCode run_bench(const Words& words, quorate::cli::Io& io) {
+quorate::cli::ExitCode run_bench(const Words& words, quorate::cli::ConsoleIo& io) {
   if (std::any_of(words.begin(), words.end(), asks_for_help)) {
     std::cout << quorate::cli::bench_help();
     return quorate::cli::ExitCode::kDone;
@@ -166,7 +166,7 @@ std::vector<TopLevelCommand> service_topics() {
     const std::vector<cli::Command>& own = commands.emplace_back(cli::verb_commands(service, {}));
     all.push_back({service.name.one, service.name.about,
                    [&service, &own](const Words& words) {
-                     cli::Io io = cli::standard_io();
+                     cli::ConsoleIo io = cli::standard_io();
                      return static_cast<int>(
                          cli::run_command(service.name.one, service.name.text, own, words, io));
                    },

@@ -169,7 +169,7 @@ constexpr std::chrono::milliseconds kBefore(1'000);  // time to keep incrementin
 constexpr std::chrono::milliseconds kAfter(1'500);   // time to keep incrementing after the kill
 
 // Returns the leader of the group that served `answer`, or 0 if it is unknown.
-int leader_for(client::HttpClient& http, const client::Answer& answer) {
+int leader_for(client::HttpClient& http, const client::HttpResponse& answer) {
   const std::string group(answer.header("Quorate-Group").value_or(""));
   const json::object status =
       object_of(http.call({.target = "/cluster/status", .idempotent = true}));
@@ -192,7 +192,7 @@ Result<FailoverResult> count_through_failover(LocalCluster& cluster, const std::
   auto end = begin + kBefore;
   while ((failover.killed == 0 || SteadyClock::now() < end) && !BlockedSignals::came()) {
     const auto sent = SteadyClock::now();
-    const Result<client::Answer> answer =
+    const Result<client::HttpResponse> answer =
         http.call({.method = "POST",
                    .target = target,
                    .headers = {{"Idempotency-Key", client::new_idempotency_key()}},
@@ -269,7 +269,7 @@ std::string indented(std::string_view text) {
 
 class Tour {
  public:
-  Tour(Session& session, std::string folder)
+  Tour(CommandContext& session, std::string folder)
       : session_(session),
         folder_(std::move(folder)),
         pauses_(!session.arguments().has("--quick") && session.io().out_is_terminal &&
@@ -483,7 +483,7 @@ class Tour {
     return text;
   }
 
-  Session& session_;
+  CommandContext& session_;
   const std::string folder_;
   const bool pauses_;
   const bool is_own_;
@@ -494,7 +494,7 @@ class Tour {
   bool has_left_ = false;
 };
 
-ExitCode tour(Session& session) {
+ExitCode tour(CommandContext& session) {
   const BlockedSignals held;  // delays Ctrl-C until the nodes and their data are removed
   const TemporaryFolder folder;
   if (folder.path().empty()) {
@@ -506,7 +506,7 @@ ExitCode tour(Session& session) {
   return ExitCode::kRefused;
 }
 
-constexpr Flag kFlags[] = {{"--quick", "", "do not wait for Enter"}};
+constexpr FlagSpec kFlags[] = {{"--quick", "", "do not wait for Enter"}};
 
 const Command kTour = {
     "tour",
@@ -525,9 +525,9 @@ const Command kTour = {
 
 }  // namespace
 
-std::span<const Flag> tour_flags() { return kFlags; }
+std::span<const FlagSpec> tour_flags() { return kFlags; }
 
-ExitCode tour_main(const std::vector<std::string>& words, Io& io) {
+ExitCode tour_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_single(kTour, words, io);
 }
 

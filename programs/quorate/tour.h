@@ -4,12 +4,12 @@
 
 #include <span>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
-[[nodiscard]] ExitCode tour_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode tour_main(const std::vector<std::string>& words, ConsoleIo& io);
 
-[[nodiscard]] std::span<const Flag> tour_flags();
+[[nodiscard]] std::span<const FlagSpec> tour_flags();
 
 }  // namespace quorate::cli

@@ -313,7 +313,7 @@ constexpr std::array kRequestsToEnd = {SIGINT, SIGTERM, SIGHUP};
 
 }  // namespace
 
-Signals::Signals() {
+SignalDescriptors::SignalDescriptors() {
   sigset_t requests;
   sigemptyset(&requests);
   for (const int number : kRequestsToEnd) {
@@ -331,14 +331,14 @@ Signals::Signals() {
   ends_ = Descriptor(signalfd(-1, &ends, SFD_CLOEXEC | SFD_NONBLOCK));
 }
 
-Signals::~Signals() {
+SignalDescriptors::~SignalDescriptors() {
   // Consume pending signals first; they would kill the process once they are unblocked.
   (void)drain();
   forget_ends();
   sigprocmask(SIG_SETMASK, &before_, nullptr);
 }
 
-std::vector<int> Signals::drain() const {
+std::vector<int> SignalDescriptors::drain() const {
   std::vector<int> numbers;
   signalfd_siginfo info = {};
   while (read(requests_.get(), &info, sizeof(info)) == sizeof(info)) {
@@ -347,13 +347,13 @@ std::vector<int> Signals::drain() const {
   return numbers;
 }
 
-void Signals::forget_ends() const {
+void SignalDescriptors::forget_ends() const {
   signalfd_siginfo info = {};
   while (read(ends_.get(), &info, sizeof(info)) == sizeof(info)) {
   }
 }
 
-bool Signals::has_any() {
+bool SignalDescriptors::has_any() {
   sigset_t pending;
   sigemptyset(&pending);
   sigpending(&pending);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Child: a child process in its own process group, with pipes for its output. This file also has
-// the related POSIX wrappers: Descriptor, Pipe and Signals.
+// the related POSIX wrappers: Descriptor, Pipe and SignalDescriptors.
 #pragma once
 
 #include <sys/types.h>
@@ -45,8 +45,9 @@ struct Pipe {
 // Both ends are close-on-exec.
 [[nodiscard]] Result<Pipe> make_pipe();
 
-enum class Stream : uint8_t { kOutput, kErrors };
-inline constexpr std::array<Stream, 2> kStreams = {Stream::kOutput, Stream::kErrors};
+enum class StdStreamKind : uint8_t { kOutput, kErrors };
+inline constexpr std::array<StdStreamKind, 2> kStreams = {StdStreamKind::kOutput,
+                                                          StdStreamKind::kErrors};
 
 enum class StderrMode : uint8_t {
   kWithOutput,  // one pipe for both streams, so that their order is kept
@@ -81,11 +82,11 @@ class Child {
 
   // Returns the read end of the stream's pipe, or -1 if that pipe is closed. stderr has a pipe of
   // its own only with StderrMode::kSeparate.
-  [[nodiscard]] int output(Stream stream = Stream::kOutput) const {
-    return (stream == Stream::kOutput ? output_ : error_output_).get();
+  [[nodiscard]] int output(StdStreamKind stream = StdStreamKind::kOutput) const {
+    return (stream == StdStreamKind::kOutput ? output_ : error_output_).get();
   }
-  void close_output(Stream stream = Stream::kOutput) {
-    (stream == Stream::kOutput ? output_ : error_output_).close();
+  void close_output(StdStreamKind stream = StdStreamKind::kOutput) {
+    (stream == StdStreamKind::kOutput ? output_ : error_output_).close();
   }
   // Reads from a pipe without blocking. Returns nullopt if no bytes are available, and an empty
   // view at EOF. The view points into a thread-local buffer, which the next read() overwrites.
@@ -129,12 +130,12 @@ class Child {
 //
 // The signals are blocked during the lifetime of this object. Child processes must be started with
 // the previous mask, before().
-class Signals {
+class SignalDescriptors {
  public:
-  Signals();
-  ~Signals();
-  Signals(const Signals&) = delete;
-  Signals& operator=(const Signals&) = delete;
+  SignalDescriptors();
+  ~SignalDescriptors();
+  SignalDescriptors(const SignalDescriptors&) = delete;
+  SignalDescriptors& operator=(const SignalDescriptors&) = delete;
 
   // A descriptor that is readable while a termination signal is pending.
   [[nodiscard]] int requests() const { return requests_.get(); }

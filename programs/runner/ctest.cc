@@ -8,7 +8,7 @@
 #include <set>
 
 #include "programs/runner/fields.h"
-#include "programs/runner/plan/pattern.h"
+#include "programs/runner/plan/streaming_regex.h"
 
 namespace quorate::runner {
 
@@ -32,8 +32,8 @@ int whole_of(const json::value& value) {
 
 bool is_true(const json::value& value) { return value.is_bool() && value.get_bool(); }
 
-std::vector<ResourceGroup> groups_of(const json::value& value) {
-  std::vector<ResourceGroup> groups;
+std::vector<RequirementGroup> groups_of(const json::value& value) {
+  std::vector<RequirementGroup> groups;
   for (const json::value& group : value.is_array() ? value.get_array() : json::array()) {
     groups.emplace_back();
     const json::value* all = nullptr;
@@ -59,9 +59,9 @@ struct TestDependencies {
   std::vector<std::string> cleanup;
 };
 
-void read_property(std::string_view name, const json::value& value, Test& test,
+void read_property(std::string_view name, const json::value& value, TestSpec& test,
                    TestDependencies& links) {
-  Command& command = test.command;
+  LaunchSpec& command = test.command;
   const std::pair<std::string_view, std::vector<std::string>*> lists[] = {
       {"DEPENDS", &links.depends},
       {"FIXTURES_SETUP", &links.setup},
@@ -106,7 +106,7 @@ void read_property(std::string_view name, const json::value& value, Test& test,
   }
 }
 
-void read_test(const json::object& object, Duration time_limit, Test& test,
+void read_test(const json::object& object, Duration time_limit, TestSpec& test,
                TestDependencies& links) {
   test.name = object.at("name").as_string();
   test.command.time_limit = time_limit;
@@ -126,10 +126,10 @@ void read_test(const json::object& object, Duration time_limit, Test& test,
   test.command.environment.push_back("CTEST_INTERACTIVE_DEBUG_MODE=1");
 }
 
-// Converts the names in `links` to test IDs. Test::needs receives the setup tests of required
-// fixtures, which must pass first. Test::after receives the tests from CTest's DEPENDS property,
-// which only have to finish first.
-void link_tests(const std::vector<TestDependencies>& links, std::vector<Test>& tests) {
+// Converts the names in `links` to test IDs. TestSpec::needs receives the setup tests of required
+// fixtures, which must pass first. TestSpec::after receives the tests from CTest's DEPENDS
+// property, which only have to finish first.
+void link_tests(const std::vector<TestDependencies>& links, std::vector<TestSpec>& tests) {
   std::map<std::string, TestId> numbers;
   std::map<std::string, std::vector<TestId>> setups;
   for (TestId id = 0; id < tests.size(); ++id) {
@@ -157,11 +157,11 @@ void link_tests(const std::vector<TestDependencies>& links, std::vector<Test>& t
   }
 }
 
-void warn_of_patterns(const Test& test, std::vector<std::string>& warnings) {
+void warn_of_patterns(const TestSpec& test, std::vector<std::string>& warnings) {
   const VerdictRules& rules = test.command.rules;
   for (const auto* list : {&rules.pass, &rules.fail, &rules.skip, &rules.limit_starts}) {
     for (const std::string& text : *list) {
-      const Result<Pattern> pattern = Pattern::compile(text);
+      const Result<StreamingRegex> pattern = StreamingRegex::compile(text);
       if (!pattern.ok()) {
         warnings.push_back(test.name + ": the regular expression '" + text +
                            "' is invalid and will never match: " + pattern.status().message());
@@ -181,8 +181,8 @@ constexpr std::string_view kSkipped = "\\[  SKIPPED \\]";
 
 // Returns true if the test is a single GoogleTest case that can share a process with others. CTest
 // properties such as WILL_FAIL or RESOURCE_LOCK rule that out.
-bool is_gtest_case(const Test& test) {
-  const Command& command = test.command;
+bool is_gtest_case(const TestSpec& test) {
+  const LaunchSpec& command = test.command;
   const VerdictRules& rules = command.rules;
   const bool has_plain_rules =
       !rules.will_fail && rules.skip_code < 0 && rules.pass.empty() && rules.fail.empty() &&
@@ -196,20 +196,20 @@ bool is_gtest_case(const Test& test) {
 }
 
 // Finds GoogleTest cases whose commands differ only in --gtest_filter, and gives them the same
-// Test::family. Tests of one family can run in one process, which saves its startup time.
+// TestSpec::family. Tests of one family can run in one process, which saves its startup time.
 void group_cases(DiscoveredTests& found) {
   std::set<TestId> needed;
-  for (const Test& test : found.tests) {
+  for (const TestSpec& test : found.tests) {
     needed.insert(test.after.begin(), test.after.end());
     needed.insert(test.needs.begin(), test.needs.end());
   }
-  std::vector<std::pair<Command, std::string>> families;
+  std::vector<std::pair<LaunchSpec, std::string>> families;
   for (TestId id = 0; id < found.tests.size(); ++id) {
-    Test& test = found.tests[id];
+    TestSpec& test = found.tests[id];
     if (needed.contains(id) || !is_gtest_case(test)) {
       continue;
     }
-    Command program = test.command;
+    LaunchSpec program = test.command;
     test.case_name = program.words[1].substr(kFilter.size());
     program.words.erase(program.words.begin() + 1, program.words.begin() + 3);
     // CTest lists the tests of one program consecutively, so it is enough to compare this program
@@ -237,7 +237,7 @@ std::string setting(const std::string& text, const std::string& name) {
 
 // Fills in missing test durations from `text`, the contents of CTestCostData.txt. ctest records
 // earlier runs in that file, as lines of the form "NAME RUNS SECONDS" followed by a line "---".
-void read_costs(const std::string& text, std::vector<Test>& tests) {
+void read_costs(const std::string& text, std::vector<TestSpec>& tests) {
   std::map<std::string, Duration> costs;
   size_t begin = 0;
   while (begin < text.size() && text.compare(begin, 3, "---") != 0) {
@@ -250,7 +250,7 @@ void read_costs(const std::string& text, std::vector<Test>& tests) {
     }
     begin = end + 1;
   }
-  for (Test& test : tests) {
+  for (TestSpec& test : tests) {
     const auto found = costs.find(test.name);
     if (found != costs.end() && test.expected == Duration()) {
       test.expected = found->second;
@@ -278,7 +278,7 @@ Result<DiscoveredTests> read_ctest(std::string_view text, Duration time_limit) {
   return found;
 }
 
-Status read_resources(std::string_view text, Resources& resources) {
+Status read_resources(std::string_view text, ResourcePool& resources) {
   try {
     resources.set_known();
     const json::value whole = json::parse({text.data(), text.size()});
@@ -298,7 +298,7 @@ Status read_resources(std::string_view text, Resources& resources) {
 }
 
 Result<DiscoveredTests> find_ctest(const CtestOptions& options) {
-  Command list;
+  LaunchSpec list;
   list.words = {"ctest", "--test-dir", options.folder, "--show-only=json-v1"};
   list.words.insert(list.words.end(), options.arguments.begin(), options.arguments.end());
   const Result<CapturedOutput> captured = capture(list);

@@ -25,6 +25,6 @@ struct CtestOptions {
 // These two functions parse ctest's JSON listing and a CTest resource specification file. They
 // start no process.
 [[nodiscard]] Result<DiscoveredTests> read_ctest(std::string_view text, Duration time_limit);
-[[nodiscard]] Status read_resources(std::string_view text, Resources& resources);
+[[nodiscard]] Status read_resources(std::string_view text, ResourcePool& resources);
 
 }  // namespace quorate::runner

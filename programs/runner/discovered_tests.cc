@@ -13,7 +13,7 @@
 
 namespace quorate::runner {
 
-Result<CapturedOutput> capture(const Command& command) {
+Result<CapturedOutput> capture(const LaunchSpec& command) {
   ChildOptions options;
   options.words = command.words;
   options.environment = environment_of(command, inherited_environment());

@@ -12,10 +12,10 @@
 namespace quorate::runner {
 
 struct DiscoveredTests {
-  std::vector<Test> tests;
-  // The command of each GoogleTest program, keyed by Test::family.
-  std::map<std::string, Command> programs;
-  Resources resources;
+  std::vector<TestSpec> tests;
+  // The command of each GoogleTest program, keyed by TestSpec::family.
+  std::map<std::string, LaunchSpec> programs;
+  ResourcePool resources;
   std::vector<std::string> warnings;
   std::vector<std::string> files;  // the test files, if the tool lists them
 };
@@ -25,7 +25,7 @@ struct CapturedOutput {
   ProcessExit ending;
 };
 // Runs a program to completion and returns its stdout. Its stderr is passed through.
-[[nodiscard]] Result<CapturedOutput> capture(const Command& command);
+[[nodiscard]] Result<CapturedOutput> capture(const LaunchSpec& command);
 
 [[nodiscard]] Result<std::string> read_text(const std::string& path);
 // Returns the contents of the file, or "" if it cannot be read.

@@ -29,17 +29,17 @@ TEST(output, truncation_keeps_the_beginning_and_the_end) {
 }
 
 std::string said_by(std::string_view text, size_t piece) {
-  std::string said;
-  GtestOutput lines(
-      {"a.b", "a.c/0"}, [&said](const std::string& name) { said += "start " + name + "; "; },
-      [&said](const std::string& name, const AttemptReport& report) {
-        said += std::string(name_of(report.outcome)) + " " + name + " " +
-                std::to_string(report.duration.millis()) + " '" + report.output + "'; ";
+  std::string printed;
+  GtestOutputParser lines(
+      {"a.b", "a.c/0"}, [&printed](const std::string& name) { printed += "start " + name + "; "; },
+      [&printed](const std::string& name, const AttemptReport& report) {
+        printed += std::string(name_of(report.outcome)) + " " + name + " " +
+                   std::to_string(report.duration.millis()) + " '" + report.output + "'; ";
       });
   for (size_t at = 0; at < text.size(); at += piece) {
     lines.add(text.substr(at, piece));
   }
-  return said + lines.rest();
+  return printed + lines.rest();
 }
 
 TEST(gtest_output, test_markers_are_found_however_the_output_is_chunked) {
@@ -77,8 +77,8 @@ TEST(gtest_report, outcomes_are_parsed_and_malformed_reports_are_tolerated) {
   }
 }
 
-Process shell(const std::string& script, Duration limit = Duration::seconds(60)) {
-  Process process;
+TestProcessSpec shell(const std::string& script, Duration limit = Duration::seconds(60)) {
+  TestProcessSpec process;
   process.id = 1;
   process.names = {""};
   process.command.words = {"sh", "-c", script};
@@ -86,18 +86,18 @@ Process shell(const std::string& script, Duration limit = Duration::seconds(60))
   return process;
 }
 
-AttemptReport run(const Process& process) {
-  const Signals signals;
+AttemptReport run(const TestProcessSpec& process) {
+  const SignalDescriptors signals;
   AttemptReport report;
   bool ended = false;
   ProcessPoolOptions options;
   options.environment = inherited_environment();
   options.signals = &signals;
-  ProcessPool machine(options, [&](const Event& event) {
-    if (event.type == Event::Type::kResult) {
+  ProcessPool machine(options, [&](const ProcessEvent& event) {
+    if (event.type == ProcessEvent::Type::kResult) {
       report = event.report;
     }
-    ended = ended || event.type == Event::Type::kEnded;
+    ended = ended || event.type == ProcessEvent::Type::kEnded;
   });
   machine.start(process);
   while (!ended) {
@@ -118,7 +118,7 @@ TEST(process_execution, captures_all_output_and_the_exit_code_of_a_process) {
 }
 
 TEST(process_execution, a_child_process_receives_the_given_input_on_stdin) {
-  Process process = shell("wc -c");
+  TestProcessSpec process = shell("wc -c");
   process.command.input = std::string(100'000, 'x');
   EXPECT_EQ(run(std::move(process)).output, "100000\n");
   EXPECT_EQ(run_shell("wc -c").output, "0\n");
@@ -129,7 +129,7 @@ TEST(process_execution, a_program_is_searched_in_the_path_of_its_own_environment
   std::filesystem::create_directories(folder);
   std::ofstream(folder + "/only-there") << "#!/bin/sh\necho \"$0 found\"\n";
   std::filesystem::permissions(folder + "/only-there", std::filesystem::perms::owner_all);
-  Process process = shell("");
+  TestProcessSpec process = shell("");
   process.command.words = {"only-there"};
   EXPECT_EQ(run(process).message, "cannot run only-there: No such file or directory");
   process.command.environment = {"PATH=/nowhere::" + folder + ":/bin"};
@@ -141,13 +141,14 @@ TEST(process_execution, a_program_is_searched_in_the_path_of_its_own_environment
 }
 
 TEST(process_execution, detects_a_process_that_exits_while_signals_are_being_handled) {
-  const Signals signals;
+  const SignalDescriptors signals;
   ProcessPoolOptions options;
   options.environment = inherited_environment();
   options.signals = &signals;
   bool ended = false;
-  ProcessPool machine(options,
-                      [&](const Event& event) { ended |= event.type == Event::Type::kEnded; });
+  ProcessPool machine(options, [&](const ProcessEvent& event) {
+    ended |= event.type == ProcessEvent::Type::kEnded;
+  });
   const std::string end = ::testing::TempDir() + "may-end-" + std::to_string(getpid());
   machine.start(shell("exec >&- 2>&-; until [ -e " + end + " ]; do sleep 0.01; done"));
   machine.turn(Instant::never());  // the process closes its output but keeps running
@@ -198,21 +199,21 @@ sleep 60 & wait
 )";
 
 TEST(process_execution, a_pytest_process_may_exit_by_itself_after_a_test_times_out) {
-  const Signals signals;
+  const SignalDescriptors signals;
   ProcessPoolOptions options;
   options.environment = inherited_environment();
   options.signals = &signals;
-  std::vector<Event> events;
-  ProcessPool machine(options, [&](const Event& event) { events.push_back(event); });
-  Process process = shell(std::string(kLatePytest), Duration::millis(100));
-  process.kind = Kind::kPytest;
+  std::vector<ProcessEvent> events;
+  ProcessPool machine(options, [&](const ProcessEvent& event) { events.push_back(event); });
+  TestProcessSpec process = shell(std::string(kLatePytest), Duration::millis(100));
+  process.kind = ProcessKind::kPytest;
   machine.start(process);
   while (!machine.is_idle()) {
     machine.turn(Instant::never());
   }
   ASSERT_GE(events.size(), 2U);
-  EXPECT_EQ(events[events.size() - 2].type, Event::Type::kComplete);
-  EXPECT_EQ(events.back().type, Event::Type::kEnded);
+  EXPECT_EQ(events[events.size() - 2].type, ProcessEvent::Type::kComplete);
+  EXPECT_EQ(events.back().type, ProcessEvent::Type::kEnded);
   EXPECT_EQ(events.back().process, 0U);
   EXPECT_EQ(events.back().report.message, "") << "the limit of a file that is gone";
 }

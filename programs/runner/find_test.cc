@@ -25,13 +25,13 @@ TEST(ctest, ctest_properties_are_parsed_into_dependencies_resources_and_timeouts
   const Result<DiscoveredTests> found = read_ctest(kCtest, Duration::seconds(9));
   ASSERT_TRUE(found.ok()) << found.status().message();
   ASSERT_EQ(found->tests.size(), 4U);
-  const runner::Test& cleanup = found->tests[0];
+  const runner::TestSpec& cleanup = found->tests[0];
   EXPECT_EQ(cleanup.after, (std::vector<TestId>{1, 2}));
   EXPECT_TRUE(cleanup.needs.empty());
   EXPECT_EQ(cleanup.cleans_up, (std::vector<TestId>{1}));
   EXPECT_EQ(cleanup.command.time_limit, Duration::seconds(9));
   EXPECT_EQ(found->tests[1].command.time_limit, Duration());
-  const runner::Test& user = found->tests[2];
+  const runner::TestSpec& user = found->tests[2];
   EXPECT_EQ(user.needs, (std::vector<TestId>{1}));
   EXPECT_TRUE(user.after.empty());
   EXPECT_EQ(user.slots, 3U);

@@ -38,13 +38,13 @@ Duration duration_in(std::string_view line) {
 
 }  // namespace
 
-GtestOutput::GtestOutput(const std::vector<std::string>& names, OnStart on_start,
-                         OnResult on_result)
+GtestOutputParser::GtestOutputParser(const std::vector<std::string>& names, OnStart on_start,
+                                     OnResult on_result)
     : names_(names.begin(), names.end()),
       on_start_(std::move(on_start)),
       on_result_(std::move(on_result)) {}
 
-void GtestOutput::add(std::string_view bytes) {
+void GtestOutputParser::add(std::string_view bytes) {
   while (!bytes.empty()) {
     const size_t end = bytes.find('\n');
     line_ += bytes.substr(0, end);
@@ -59,7 +59,7 @@ void GtestOutput::add(std::string_view bytes) {
   }
 }
 
-std::string GtestOutput::name_after(std::string_view line, size_t at) const {
+std::string GtestOutputParser::name_after(std::string_view line, size_t at) const {
   const std::string_view rest = line.substr(at);
   const std::string_view name = rest.substr(0, rest.find_first_of(" ,\r"));
   if (!names_.contains(name)) {
@@ -68,7 +68,7 @@ std::string GtestOutput::name_after(std::string_view line, size_t at) const {
   return std::string(name);
 }
 
-void GtestOutput::take_line(std::string_view line) {
+void GtestOutputParser::take_line(std::string_view line) {
   const size_t run = line.find(kRun);
   std::string started;
   if (run != std::string_view::npos) {
@@ -151,7 +151,7 @@ std::string flags_path(const std::string& report_path) { return report_path + ".
 
 }  // namespace
 
-std::vector<std::string> GtestMonitor::words_of(const Process& process,
+std::vector<std::string> GtestMonitor::words_of(const TestProcessSpec& process,
                                                 const std::string& report_path) {
   std::vector<std::string> words = process.command.words;
   std::string filter = "--gtest_filter=";
@@ -168,7 +168,7 @@ std::vector<std::string> GtestMonitor::words_of(const Process& process,
   return words;
 }
 
-GtestMonitor::GtestMonitor(Child child, OnEvent on_event, const Process& process,
+GtestMonitor::GtestMonitor(Child child, OnEvent on_event, const TestProcessSpec& process,
                            std::string report_path, Instant now)
     : ProcessMonitor(std::move(child), std::move(on_event)),
       process_(process),
@@ -177,14 +177,14 @@ GtestMonitor::GtestMonitor(Child child, OnEvent on_event, const Process& process
           process.names,
           [this](const std::string& name) {
             limit_ = limit_from(now_, process_.command.time_limit);
-            emit({Event::Type::kStarted, process_.id, now_, name});
+            emit({ProcessEvent::Type::kStarted, process_.id, now_, name});
           },
           [this](const std::string& name, AttemptReport report) {
             reports_[name] = std::move(report);
           }),
       now_(now) {
   limit_ = limit_from(now, process_.command.time_limit);
-  emit({Event::Type::kBegun, process_.id, now});
+  emit({ProcessEvent::Type::kBegun, process_.id, now});
 }
 
 GtestMonitor::~GtestMonitor() {
@@ -213,11 +213,11 @@ void GtestMonitor::end(ProcessExit ending, Instant now) {
     const auto found = reports_.find(name);
     if (found != reports_.end()) {
       found->second.duration = std::max(found->second.duration, kShortest);
-      emit({Event::Type::kResult, process_.id, now, name, {}, found->second});
+      emit({ProcessEvent::Type::kResult, process_.id, now, name, {}, found->second});
     }
   }
   ending.timed_out = timed_out_;
-  Event ended = {Event::Type::kEnded, process_.id, now, {}, {}, {}, ending};
+  ProcessEvent ended = {ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, ending};
   const std::string error = child_.start_error();
   ended.ending.could_not_start = !error.empty();
   ended.report.output = lines_.rest();

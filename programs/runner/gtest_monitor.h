@@ -23,12 +23,12 @@ namespace quorate::runner {
 //
 // A test's output may lack a final newline, so markers are recognized anywhere in a line. A marker
 // counts only if it is followed by the name of a requested test.
-class GtestOutput {
+class GtestOutputParser {
  public:
   using OnStart = std::function<void(const std::string& name)>;
   using OnResult = std::function<void(const std::string& name, AttemptReport report)>;
 
-  GtestOutput(const std::vector<std::string>& names, OnStart on_start, OnResult on_result);
+  GtestOutputParser(const std::vector<std::string>& names, OnStart on_start, OnResult on_result);
   void add(std::string_view bytes);
   // Returns the output since the last test started or ended.
   [[nodiscard]] std::string rest() const { return text_.text() + line_; }
@@ -55,11 +55,11 @@ class GtestMonitor : public ProcessMonitor {
  public:
   // Returns the command line that runs the tests of `process` and writes the report to
   // `report_path`.
-  [[nodiscard]] static std::vector<std::string> words_of(const Process& process,
+  [[nodiscard]] static std::vector<std::string> words_of(const TestProcessSpec& process,
                                                          const std::string& report_path);
 
-  GtestMonitor(Child child, OnEvent on_event, const Process& process, std::string report_path,
-               Instant now);
+  GtestMonitor(Child child, OnEvent on_event, const TestProcessSpec& process,
+               std::string report_path, Instant now);
   ~GtestMonitor() override;
 
   void end(ProcessExit ending, Instant now) override;
@@ -67,9 +67,9 @@ class GtestMonitor : public ProcessMonitor {
  private:
   void take_output(std::string_view bytes, Instant now) override;
 
-  const Process process_;
+  const TestProcessSpec process_;
   const std::string report_path_;
-  GtestOutput lines_;
+  GtestOutputParser lines_;
   std::map<std::string, AttemptReport> reports_;
   Instant now_;
 };

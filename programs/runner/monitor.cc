@@ -12,10 +12,10 @@ constexpr int kPiecesMax = 16;
 
 // Compiles CTest's regular expressions. An invalid one is skipped and so never matches, as in
 // CTest. The user was already warned about it when the tests were listed.
-std::vector<PatternScanner> scanners_of(const std::vector<std::string>& texts) {
-  std::vector<PatternScanner> scanners;
+std::vector<RegexScanner> scanners_of(const std::vector<std::string>& texts) {
+  std::vector<RegexScanner> scanners;
   for (const std::string& text : texts) {
-    Result<Pattern> pattern = Pattern::compile(text);
+    Result<StreamingRegex> pattern = StreamingRegex::compile(text);
     if (pattern.ok()) {
       scanners.emplace_back(std::move(*pattern));
     }
@@ -23,28 +23,28 @@ std::vector<PatternScanner> scanners_of(const std::vector<std::string>& texts) {
   return scanners;
 }
 
-void feed(std::vector<PatternScanner>& scanners, std::string_view bytes) {
-  for (PatternScanner& each : scanners) {
+void feed(std::vector<RegexScanner>& scanners, std::string_view bytes) {
+  for (RegexScanner& each : scanners) {
     each.feed(bytes);
   }
 }
 
-bool any_found(std::vector<PatternScanner>& scanners) {
+bool any_found(std::vector<RegexScanner>& scanners) {
   return std::any_of(scanners.begin(), scanners.end(),
-                     [](PatternScanner& each) { return each.finish(); });
+                     [](RegexScanner& each) { return each.finish(); });
 }
 
 }  // namespace
 
 bool ProcessMonitor::read(Instant now) {
   bool may_have_more = read_messages(now);
-  for (const Stream stream : kStreams) {
+  for (const StdStreamKind stream : kStreams) {
     may_have_more = read_output(stream, now) || may_have_more;
   }
   return may_have_more;
 }
 
-bool ProcessMonitor::read_output(Stream stream, Instant now) {
+bool ProcessMonitor::read_output(StdStreamKind stream, Instant now) {
   for (int pieces = 0; child_.output(stream) >= 0; ++pieces) {
     const auto bytes = pieces < kPiecesMax ? Child::read(child_.output(stream)) : std::nullopt;
     if (!bytes) {
@@ -57,7 +57,7 @@ bool ProcessMonitor::read_output(Stream stream, Instant now) {
     if (on_output_) {
       on_output_(stream, *bytes);
     }
-    if (stream == Stream::kOutput) {
+    if (stream == StdStreamKind::kOutput) {
       take_output(*bytes, now);
     } else {
       take_errors(*bytes, now);
@@ -72,7 +72,8 @@ void ProcessMonitor::pass_limit(Instant /*now*/) {
   child_.signal(SIGKILL);
 }
 
-CommandMonitor::CommandMonitor(Child child, OnEvent on_event, const Process& process, Instant now)
+SingleTestMonitor::SingleTestMonitor(Child child, OnEvent on_event, const TestProcessSpec& process,
+                                     Instant now)
     : ProcessMonitor(std::move(child), std::move(on_event)),
       process_(process),
       began_(now),
@@ -82,11 +83,11 @@ CommandMonitor::CommandMonitor(Child child, OnEvent on_event, const Process& pro
       skip_(scanners_of(process.command.rules.skip)),
       limit_starts_(scanners_of(process.command.rules.limit_starts)) {
   limit_ = limit_from(now, limit_length_);
-  emit({Event::Type::kBegun, process.id, now});
-  emit({Event::Type::kStarted, process.id, now, process.names.front()});
+  emit({ProcessEvent::Type::kBegun, process.id, now});
+  emit({ProcessEvent::Type::kStarted, process.id, now, process.names.front()});
 }
 
-void CommandMonitor::take_output(std::string_view bytes, Instant now) {
+void SingleTestMonitor::take_output(std::string_view bytes, Instant now) {
   output_.add(bytes);
   feed(pass_, bytes);
   feed(fail_, bytes);
@@ -94,21 +95,21 @@ void CommandMonitor::take_output(std::string_view bytes, Instant now) {
   feed(limit_starts_, bytes);
   // CTest's TIMEOUT_AFTER_MATCH: when the output first matches, a new time limit replaces the old.
   if (std::any_of(limit_starts_.begin(), limit_starts_.end(),
-                  [](const PatternScanner& each) { return each.found(); })) {
+                  [](const RegexScanner& each) { return each.found(); })) {
     limit_starts_.clear();
     limit_length_ = process_.command.rules.limit_after_start;
     limit_ = limit_from(now, limit_length_);
   }
 }
 
-void CommandMonitor::end(ProcessExit ending, Instant now) {
+void SingleTestMonitor::end(ProcessExit ending, Instant now) {
   const std::string error = child_.start_error();
   ending.timed_out = timed_out_;
   ending.could_not_start = !error.empty();
   ending.found_pass = any_found(pass_);
   ending.found_fail = any_found(fail_);
   ending.found_skip = any_found(skip_);
-  Event result = {Event::Type::kResult, process_.id, now, process_.names.front()};
+  ProcessEvent result = {ProcessEvent::Type::kResult, process_.id, now, process_.names.front()};
   AttemptReport& report = result.report;
   report.duration = now - began_;
   report.code = code_of(ending);
@@ -126,7 +127,7 @@ void CommandMonitor::end(ProcessExit ending, Instant now) {
     report.message = "the test left a process behind that kept its output pipe open";
   }
   emit(std::move(result));
-  emit({Event::Type::kEnded, process_.id, now, {}, {}, {}, ending});
+  emit({ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, ending});
 }
 
 std::string time_limit_message(Duration limit) {

@@ -13,14 +13,14 @@
 
 #include "programs/runner/child.h"
 #include "programs/runner/output.h"
-#include "programs/runner/plan/pattern.h"
 #include "programs/runner/plan/process.h"
+#include "programs/runner/plan/streaming_regex.h"
 
 namespace quorate::runner {
 
-using OnEvent = std::function<void(Event)>;
+using OnEvent = std::function<void(ProcessEvent)>;
 // Receives the output of a process as it arrives.
-using OnOutput = std::function<void(Stream stream, std::string_view bytes)>;
+using OnOutput = std::function<void(StdStreamKind stream, std::string_view bytes)>;
 
 class ProcessMonitor {
  public:
@@ -52,7 +52,7 @@ class ProcessMonitor {
   // Reads from messages(). Returns false at EOF.
   virtual bool read_messages(Instant /*now*/) { return false; }
 
-  void emit(Event event) const { on_event_(std::move(event)); }
+  void emit(ProcessEvent event) const { on_event_(std::move(event)); }
   [[nodiscard]] static Instant limit_from(Instant now, Duration limit) {
     if (limit == Duration()) {
       return Instant::never();
@@ -66,7 +66,7 @@ class ProcessMonitor {
   bool left_behind_ = false;  // a descendant kept the output open after the exit
 
  private:
-  bool read_output(Stream stream, Instant now);
+  bool read_output(StdStreamKind stream, Instant now);
 
   OnEvent on_event_;
   OnOutput on_output_;
@@ -74,23 +74,23 @@ class ProcessMonitor {
 
 // Monitors a process that runs a single test. As in CTest, the exit status and optional patterns in
 // the output decide whether the test has passed.
-class CommandMonitor : public ProcessMonitor {
+class SingleTestMonitor : public ProcessMonitor {
  public:
-  CommandMonitor(Child child, OnEvent on_event, const Process& process, Instant now);
+  SingleTestMonitor(Child child, OnEvent on_event, const TestProcessSpec& process, Instant now);
 
   void end(ProcessExit ending, Instant now) override;
 
  private:
   void take_output(std::string_view bytes, Instant now) override;
 
-  const Process process_;
+  const TestProcessSpec process_;
   const Instant began_;
   Duration limit_length_;
   TruncatedOutput output_;
-  std::vector<PatternScanner> pass_;
-  std::vector<PatternScanner> fail_;
-  std::vector<PatternScanner> skip_;
-  std::vector<PatternScanner> limit_starts_;
+  std::vector<RegexScanner> pass_;
+  std::vector<RegexScanner> fail_;
+  std::vector<RegexScanner> skip_;
+  std::vector<RegexScanner> limit_starts_;
 };
 
 // Returns a message such as "it did not end within 5 s".

@@ -10,8 +10,8 @@
 #include <utility>
 #include <vector>
 
+#include "programs/runner/external_tool_monitor.h"
 #include "programs/runner/gtest_monitor.h"
-#include "programs/runner/suite_monitor.h"
 
 namespace quorate::runner {
 namespace {
@@ -22,7 +22,7 @@ constexpr Duration kReadAfterEnd = Duration::seconds(1);
 constexpr int kNotStartedCode = 127;  // as in shells
 
 // Returns why the command cannot run here, or "" if it can.
-std::string find_obstacle(const Command& command) {
+std::string find_obstacle(const LaunchSpec& command) {
   namespace fs = std::filesystem;
   std::error_code error;
   if (!command.folder.empty() && !fs::is_directory(command.folder, error)) {
@@ -48,7 +48,7 @@ Instant ProcessPool::now() {
 }
 
 void ProcessPool::fail(uint32_t process, const std::string& why) const {
-  Event ended = {Event::Type::kEnded, process, now()};
+  ProcessEvent ended = {ProcessEvent::Type::kEnded, process, now()};
   ended.report.outcome = Outcome::kFailed;
   ended.report.message = why;
   ended.report.code = kNotStartedCode;
@@ -56,8 +56,8 @@ void ProcessPool::fail(uint32_t process, const std::string& why) const {
   on_event_(std::move(ended));
 }
 
-void ProcessPool::start(const Process& process) {
-  if (process.kind == Kind::kPytest) {
+void ProcessPool::start(const TestProcessSpec& process) {
+  if (process.kind == ProcessKind::kPytest) {
     if (!slots_.contains(process.slot)) {
       open_pytest(process.slot, process.command);
     }
@@ -78,9 +78,10 @@ void ProcessPool::start(const Process& process) {
     return;
   }
   if (options_.on_output) {
-    (*monitor)->copy_output_to([this, id = process.id](Stream stream, std::string_view bytes) {
-      options_.on_output(id, stream, bytes);
-    });
+    (*monitor)->copy_output_to(
+        [this, id = process.id](StdStreamKind stream, std::string_view bytes) {
+          options_.on_output(id, stream, bytes);
+        });
   }
   ProcessSlot& slot = slots_[process.slot];
   slot.monitor = std::move(*monitor);
@@ -88,7 +89,7 @@ void ProcessPool::start(const Process& process) {
   slot.keeps_descendants = process.keeps_descendants;
 }
 
-ChildOptions ProcessPool::child_options(const Command& command) const {
+ChildOptions ProcessPool::child_options(const LaunchSpec& command) const {
   ChildOptions options;
   options.words = command.words;
   options.folder = command.folder;
@@ -98,32 +99,33 @@ ChildOptions ProcessPool::child_options(const Command& command) const {
   return options;
 }
 
-Result<std::unique_ptr<ProcessMonitor>> ProcessPool::start_monitored(const Process& process) const {
+Result<std::unique_ptr<ProcessMonitor>> ProcessPool::start_monitored(
+    const TestProcessSpec& process) const {
   ChildOptions options = child_options(process.command);
   const std::string report_path = options_.folder + "/" + std::to_string(process.id) + ".json";
-  if (process.kind == Kind::kSuite) {
+  if (process.kind == ProcessKind::kSuite) {
     if (process.command.adapter == kPytestAdapter.name) {
       observe_pytest(options.environment, options_.folder, report_path);
     }
-    return SuiteMonitor::start(std::move(options), process, report_path, on_event_, now());
+    return ExternalToolMonitor::start(std::move(options), process, report_path, on_event_, now());
   }
-  if (process.kind == Kind::kGtest) {
+  if (process.kind == ProcessKind::kGtest) {
     options.words = GtestMonitor::words_of(process, report_path);
   }
   options.errors = process.separates_errors ? StderrMode::kSeparate : StderrMode::kWithOutput;
   Result<Child> child = Child::start(options);
   RETURN_IF_ERROR(child);
   std::unique_ptr<ProcessMonitor> monitor;
-  if (process.kind == Kind::kGtest) {
+  if (process.kind == ProcessKind::kGtest) {
     monitor =
         std::make_unique<GtestMonitor>(std::move(*child), on_event_, process, report_path, now());
   } else {
-    monitor = std::make_unique<CommandMonitor>(std::move(*child), on_event_, process, now());
+    monitor = std::make_unique<SingleTestMonitor>(std::move(*child), on_event_, process, now());
   }
   return monitor;
 }
 
-void ProcessPool::open_pytest(uint32_t slot, const Command& command, PytestOptions options) {
+void ProcessPool::open_pytest(uint32_t slot, const LaunchSpec& command, PytestOptions options) {
   options.slot = slot;
   Result<std::unique_ptr<PytestMonitor>> monitor =
       PytestMonitor::start(child_options(command), options, on_event_);
@@ -132,15 +134,16 @@ void ProcessPool::open_pytest(uint32_t slot, const Command& command, PytestOptio
     return;
   }
   if (options_.on_output) {
-    (*monitor)->copy_output_to(
-        [this](Stream stream, std::string_view bytes) { options_.on_output(0, stream, bytes); });
+    (*monitor)->copy_output_to([this](StdStreamKind stream, std::string_view bytes) {
+      options_.on_output(0, stream, bytes);
+    });
   }
   ProcessSlot& opened = slots_[slot];
   opened.pytest = monitor->get();
   opened.monitor = std::move(*monitor);
 }
 
-void ProcessPool::end_fixtures(FixtureTeardown which) const {
+void ProcessPool::end_fixtures(TeardownScope which) const {
   for (const auto& [id, slot] : slots_) {
     if (slot.pytest != nullptr) {
       slot.pytest->end_fixtures(which);
@@ -200,8 +203,8 @@ void ProcessPool::wait(Instant until) const {
                                {options_.signals->ends(), POLLIN, 0},
                                {options_.wake, POLLIN, 0}};
   const auto add = [&waits](ProcessMonitor& monitor) {
-    for (const int each : {monitor.child().output(Stream::kOutput),
-                           monitor.child().output(Stream::kErrors), monitor.messages()}) {
+    for (const int each : {monitor.child().output(StdStreamKind::kOutput),
+                           monitor.child().output(StdStreamKind::kErrors), monitor.messages()}) {
       if (each >= 0) {
         waits.push_back({each, POLLIN, 0});
       }

@@ -23,13 +23,14 @@ namespace quorate::runner {
 struct ProcessPoolOptions {
   Environment environment;  // inherited by all tests
   std::string folder;       // for temporary files
-  const Signals* signals = nullptr;
+  const SignalDescriptors* signals = nullptr;
   // Options for pytest processes. The field `slot` is ignored, because ProcessPool sets it.
   PytestOptions pytest = {};
   bool ends_daemons = false;  // kill the daemons that a pytest process leaves behind
   int wake = -1;              // turn() also returns when this descriptor is readable
   // Optional. Receives all output of the processes. For pytest, `process` is zero.
-  std::function<void(uint32_t process, Stream stream, std::string_view bytes)> on_output = {};
+  std::function<void(uint32_t process, StdStreamKind stream, std::string_view bytes)> on_output =
+      {};
 };
 
 class ProcessPool {
@@ -39,17 +40,17 @@ class ProcessPool {
   // Starts the process in process.slot. For pytest, passes the file to the slot's pytest process,
   // which is started first if necessary.
   // REQUIRES: the slot is free, or holds a pytest process that is waiting for a file.
-  void start(const Process& process);
+  void start(const TestProcessSpec& process);
   // Starts a pytest process without a file to run. The process reports the test files that it
   // finds.
-  void open_pytest(uint32_t slot, const Command& command) {
+  void open_pytest(uint32_t slot, const LaunchSpec& command) {
     open_pytest(slot, command, options_.pytest);
   }
   // Starts a pytest process like the overload above, but with its own options.
-  void open_pytest(uint32_t slot, const Command& command, PytestOptions options);
+  void open_pytest(uint32_t slot, const LaunchSpec& command, PytestOptions options);
   // Makes idle pytest processes tear down their fixtures. A process is idle while it waits for its
   // next test file. Call this when there is currently no file left to give them.
-  void end_fixtures(FixtureTeardown which = FixtureTeardown::kAll) const;
+  void end_fixtures(TeardownScope which = TeardownScope::kAll) const;
   // Makes pytest processes skip the tests that have not started yet.
   void stop() const;
   // Tells the pytest processes that no more files will come, so that they exit.
@@ -62,7 +63,8 @@ class ProcessPool {
   // `until`. Then delivers the resulting events.
   void turn(Instant until);
   // Kills the background processes that `process` has left behind. This is needed only with
-  // Process::keeps_descendants; without that flag, they are killed as soon as `process` exits.
+  // TestProcessSpec::keeps_descendants; without that flag, they are killed as soon as `process`
+  // exits.
   void release(uint32_t process) { kept_.erase(process); }
   // Sends a signal to the processes of all slots.
   void signal(int number) const;
@@ -82,9 +84,9 @@ class ProcessPool {
     Instant reads_until = Instant::never();  // deadline for reading after the exit
   };
 
-  [[nodiscard]] ChildOptions child_options(const Command& command) const;
+  [[nodiscard]] ChildOptions child_options(const LaunchSpec& command) const;
   [[nodiscard]] Result<std::unique_ptr<ProcessMonitor>> start_monitored(
-      const Process& process) const;
+      const TestProcessSpec& process) const;
   void fail(uint32_t process, const std::string& why) const;
   void wait(Instant until) const;
   // Reads the output of the slot's process and enforces its time limit. Returns true once the
@@ -93,9 +95,9 @@ class ProcessPool {
 
   const ProcessPoolOptions options_;
   const OnEvent on_event_;
-  std::map<uint32_t, ProcessSlot> slots_;  // by Process::slot
+  std::map<uint32_t, ProcessSlot> slots_;  // by TestProcessSpec::slot
   // Finished processes whose background children, such as a fixture's server, must stay alive until
-  // release(). The key is Process::id.
+  // release(). The key is TestProcessSpec::id.
   std::map<uint32_t, std::unique_ptr<ProcessMonitor>> kept_;
 };
 

@@ -30,7 +30,7 @@ Status wrong_line(size_t number, const std::string& text) {
 std::vector<std::string> shell(const std::string& text) { return {"sh", "-c", text}; }
 
 // Parses a test's "needs" field, such as {"slots": 2, "lock": "port 80"} or {"lock": ["a", "b"]}.
-Status read_needs(const json::value& value, size_t line, Test& test) {
+Status read_needs(const json::value& value, size_t line, TestSpec& test) {
   if (!value.is_object()) {
     return wrong_line(line, "needs must be an object");
   }
@@ -52,7 +52,7 @@ Status read_needs(const json::value& value, size_t line, Test& test) {
   return Status::success();
 }
 
-Status read_command(const json::value& value, size_t line, Test& test) {
+Status read_command(const json::value& value, size_t line, TestSpec& test) {
   if (value.is_string()) {
     test.command.words = shell(std::string(value.get_string()));
     return Status::success();
@@ -66,7 +66,7 @@ Status read_command(const json::value& value, size_t line, Test& test) {
   return Status();
 }
 
-Status read_field(std::string_view name, const json::value& value, size_t line, Test& test) {
+Status read_field(std::string_view name, const json::value& value, size_t line, TestSpec& test) {
   if (name == "command") {
     return read_command(value, line, test);
   }
@@ -102,7 +102,7 @@ Status read_field(std::string_view name, const json::value& value, size_t line, 
                               "report files below cwd) or tap (must be true)");
 }
 
-Status read_object(std::string_view text, size_t line, Test& test) {
+Status read_object(std::string_view text, size_t line, TestSpec& test) {
   boost::system::error_code error;
   const json::value value = json::parse({text.data(), text.size()}, error);
   if (error || !value.is_object()) {
@@ -140,11 +140,11 @@ Result<std::vector<ListedCase>> read_gtest_list(std::string_view text) {
   return cases;
 }
 
-Result<DiscoveredTests> find_gtest(const ProgramOptions& options) {
+Result<DiscoveredTests> find_gtest(const TestProgramOptions& options) {
   DiscoveredTests found;
   for (const std::string& path : options.programs) {
     std::error_code error;
-    Command program;
+    LaunchSpec program;
     program.time_limit = options.time_limit;
     program.words = {std::filesystem::absolute(path, error).string()};
     program.words.insert(program.words.end(), options.arguments.begin(), options.arguments.end());
@@ -152,7 +152,7 @@ Result<DiscoveredTests> find_gtest(const ProgramOptions& options) {
     // GoogleTest would skip some of them if it sharded that selection again.
     program.modifications = {"GTEST_TOTAL_SHARDS=unset:", "GTEST_SHARD_INDEX=unset:"};
     const std::string list = options.folder + "/list.json";
-    Command lister = program;
+    LaunchSpec lister = program;
     lister.words.insert(lister.words.end(), {"--gtest_list_tests", "--gtest_output=json:" + list});
     const Result<CapturedOutput> captured = capture(lister);
     RETURN_IF_ERROR(captured);
@@ -174,7 +174,7 @@ Result<DiscoveredTests> find_gtest(const ProgramOptions& options) {
     }
     for (size_t at = 0; at < cases->size(); ++at) {
       const ListedCase& each = (*cases)[at];
-      Test test;
+      TestSpec test;
       test.name = prefix + each.name;
       test.case_name = each.name;
       test.is_disabled = is_disabled_case(each.name);
@@ -197,7 +197,7 @@ Result<DiscoveredTests> read_list(std::string_view text, Duration time_limit) {
     if (begin == std::string::npos || line[begin] == '#') {
       continue;
     }
-    Test test;
+    TestSpec test;
     test.command.time_limit = time_limit;
     test.command.rules.skip_code = kSkipCode;
     if (line[begin] == '{') {

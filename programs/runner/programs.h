@@ -10,7 +10,7 @@
 
 namespace quorate::runner {
 
-struct ProgramOptions {
+struct TestProgramOptions {
   std::vector<std::string> programs;
   std::vector<std::string> arguments;  // passed to each program, such as --gtest_filter
   std::string folder;                  // for the temporary test listings
@@ -18,7 +18,7 @@ struct ProgramOptions {
   bool alone = false;
 };
 
-[[nodiscard]] Result<DiscoveredTests> find_gtest(const ProgramOptions& options);
+[[nodiscard]] Result<DiscoveredTests> find_gtest(const TestProgramOptions& options);
 
 // A test in the report that `--gtest_list_tests --gtest_output=json:FILE` writes.
 struct ListedCase {

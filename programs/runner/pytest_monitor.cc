@@ -76,7 +76,7 @@ json::object settings_of(const PytestOptions& options, int reading, int writing)
 }
 
 // Reads the results of a single-process pytest run, as written by Observer in quorate_pytest.py.
-class ObservedPytest final : public ReportReader {
+class PytestReportReader final : public ReportReader {
  public:
   using ReportReader::ReportReader;
 
@@ -115,20 +115,20 @@ class ObservedPytest final : public ReportReader {
 
 }  // namespace
 
-const Adapter kPytestAdapter = {
+const ToolAdapter kPytestAdapter = {
     .name = "pytest",
-    .make_reader = reader_of<ObservedPytest>,
+    .make_reader = reader_of<PytestReportReader>,
     .test_paths = {"/conftest.py/", "_test.py/", "/tests/", "/_version.py/", ".egg-info/"}};
 
 std::string stop_path(const std::string& folder) { return folder + "/stop"; }
 
-std::optional<SingleProcessRun> find_plain_run(const std::string& folder) {
+std::optional<SingleProcessFallback> find_plain_run(const std::string& folder) {
   const json::object note = object_from(text_or_nothing(folder + "/plain"));
   if (note.empty()) {
     return std::nullopt;
   }
-  return SingleProcessRun{text_of(note, "reason"), text_of(note, "root"),
-                          "QUORATE_PYTEST_START=" + text_of(note, "start")};
+  return SingleProcessFallback{text_of(note, "reason"), text_of(note, "root"),
+                               "QUORATE_PYTEST_START=" + text_of(note, "start")};
 }
 
 // Makes pytest load our plugin, which writes the results to `report_path`. Only the main pytest
@@ -190,7 +190,7 @@ void PytestMonitor::send(const json::object& message) const {
   }
 }
 
-void PytestMonitor::give(const Process& process) {
+void PytestMonitor::give(const TestProcessSpec& process) {
   files_.push_back(process);
   send_next();
 }
@@ -213,10 +213,10 @@ void PytestMonitor::send_next() {
         {"without", files_.back().without_names}});
 }
 
-void PytestMonitor::end_fixtures(FixtureTeardown which) {
+void PytestMonitor::end_fixtures(TeardownScope which) {
   if (asks_for_next_) {
     asks_for_next_ = false;  // the process tears down its fixtures and keeps waiting
-    send({{"type", which == FixtureTeardown::kAll ? "idle" : "hold"}});
+    send({{"type", which == TeardownScope::kAll ? "idle" : "hold"}});
   }
 }
 
@@ -257,13 +257,13 @@ void PytestMonitor::take_message(const json::object& message, Instant now) {
     limit = files_.front().command.time_limit;
   }
   if (type == "files") {
-    emit({Event::Type::kFiles, 0, now, {}, texts_of(array_of(message, "files"))});
+    emit({ProcessEvent::Type::kFiles, 0, now, {}, texts_of(array_of(message, "files"))});
     for (const json::value& each : array_of(message, "lost")) {
       const json::object& report = each.as_object();
-      emit({Event::Type::kResult, 0, now, text_of(report, "name"), {}, report_from(report)});
+      emit({ProcessEvent::Type::kResult, 0, now, text_of(report, "name"), {}, report_from(report)});
     }
   } else if (type == "log") {
-    Event log = {Event::Type::kLog, 0, now, text_of(message, "log")};
+    ProcessEvent log = {ProcessEvent::Type::kLog, 0, now, text_of(message, "log")};
     log.report.group = run_;
     emit(std::move(log));
   } else if (type == "ready") {
@@ -271,29 +271,35 @@ void PytestMonitor::take_message(const json::object& message, Instant now) {
     is_waiting_ = true;
     asks_for_next_ = has_begun_;
     if (has_begun_) {
-      emit({Event::Type::kReady, process, now});
+      emit({ProcessEvent::Type::kReady, process, now});
     }
     send_next();
   } else if (type == "begun") {
     has_begun_ = true;
     limit_ = limit_from(now, limit);
-    emit({Event::Type::kBegun, process, now});
+    emit({ProcessEvent::Type::kBegun, process, now});
   } else if (type == "found") {
-    Event found = {Event::Type::kFound, process, now, {}, texts_of(array_of(message, "names"))};
+    ProcessEvent found = {
+        ProcessEvent::Type::kFound, process, now, {}, texts_of(array_of(message, "names"))};
     found.groups = texts_of(array_of(message, "groups"));
     emit(std::move(found));
   } else if (type == "started") {
     output_.clear();
     limit_ = limit_from(now, limit);
-    emit({Event::Type::kStarted, process, now, text_of(message, "name")});
+    emit({ProcessEvent::Type::kStarted, process, now, text_of(message, "name")});
   } else if (type == "result") {
     limit_ = Instant::never();
-    emit({Event::Type::kResult, process, now, text_of(message, "name"), {}, report_from(message)});
+    emit({ProcessEvent::Type::kResult,
+          process,
+          now,
+          text_of(message, "name"),
+          {},
+          report_from(message)});
   } else if (type == "ended") {
     limit_ = Instant::never();
     has_begun_ = false;
     files_.pop_front();
-    emit({Event::Type::kComplete, process, now});
+    emit({ProcessEvent::Type::kComplete, process, now});
   }
 }
 
@@ -306,7 +312,7 @@ void PytestMonitor::pass_limit(Instant now) {
 
 void PytestMonitor::end(ProcessExit ending, Instant now) {
   ending.timed_out = timed_out_;
-  Event ended = {Event::Type::kEnded, 0, now, {}, {}, {}, ending};
+  ProcessEvent ended = {ProcessEvent::Type::kEnded, 0, now, {}, {}, {}, ending};
   ended.report.output = output_.text();
   const std::string error = child_.start_error();
   ended.ending.could_not_start = !error.empty();
@@ -322,7 +328,8 @@ void PytestMonitor::end(ProcessExit ending, Instant now) {
   ended.blames_machine = !was_ready_;
   for (size_t at = 0; at < files_.size(); ++at) {
     ended.process = files_[at].id;
-    ended.type = at == 0 && is_to_blame ? Event::Type::kEnded : Event::Type::kReturned;
+    ended.type =
+        at == 0 && is_to_blame ? ProcessEvent::Type::kEnded : ProcessEvent::Type::kReturned;
     emit(ended);
   }
   if (files_.empty()) {

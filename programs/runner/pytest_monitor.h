@@ -29,7 +29,7 @@ struct PytestOptions {
 };
 
 // Selects the fixtures that a pytest process tears down while it waits for its next test file.
-enum class FixtureTeardown : uint8_t {
+enum class TeardownScope : uint8_t {
   kAll,
   kNotOfSession,  // keep the expensive session fixtures, as more files may come
 };
@@ -40,14 +40,14 @@ enum class FixtureTeardown : uint8_t {
 
 // Says that all tests must run in a single, ordinary pytest process instead of in
 // parallel. Our pytest plugin writes this information to a file.
-struct SingleProcessRun {
+struct SingleProcessFallback {
   std::string reason;    // why parallel execution is unsafe; empty if the user disabled it
   std::string root;      // the directory of the project's pytest configuration, or ""
   std::string variable;  // "NAME=value": lets a worker compare its pytest with the client's
 };
-// Returns the SingleProcessRun that our pytest plugin has saved in `folder`, or nullopt if there is
-// none.
-[[nodiscard]] std::optional<SingleProcessRun> find_plain_run(const std::string& folder);
+// Returns the SingleProcessFallback that our pytest plugin has saved in `folder`, or nullopt if
+// there is none.
+[[nodiscard]] std::optional<SingleProcessFallback> find_plain_run(const std::string& folder);
 
 // Changes `environment` so that an ordinary pytest process loads our plugin from `folder`. The
 // plugin then only records the results, in the file `report_path`.
@@ -62,9 +62,9 @@ class PytestMonitor : public ProcessMonitor {
                                                                     OnEvent on_event);
 
   // Queues a test file, which is sent to the worker as soon as the worker is ready.
-  void give(const Process& process);
+  void give(const TestProcessSpec& process);
   // If the worker is waiting for a file, tells it to tear down its fixtures.
-  void end_fixtures(FixtureTeardown which);
+  void end_fixtures(TeardownScope which);
   // Tells the worker to exit once it is idle.
   void quit();
 
@@ -86,9 +86,9 @@ class PytestMonitor : public ProcessMonitor {
   // The ID of the test run. It is put into AttemptReport::group of the events that belong to no
   // test file, such as the process's log, so that the receiver can tell which run they belong to.
   std::string run_;
-  std::string line_;           // an incomplete message
-  std::deque<Process> files_;  // queued by give(); the first is running if has_begun_
-  std::string name_;           // name of the running test
+  std::string line_;                   // an incomplete message
+  std::deque<TestProcessSpec> files_;  // queued by give(); the first is running if has_begun_
+  std::string name_;                   // name of the running test
   // The output that has bypassed pytest's capturing since the last test started.
   TruncatedOutput output_;
   bool has_begun_ = false;

@@ -61,7 +61,7 @@ std::vector<json::object> objects_of(const std::string& text) {
   return objects;
 }
 
-void take_in(const LedgerRecord& record, TestHistory& history) {
+void take_in(const TestResultRecord& record, TestHistory& history) {
   // A test that did not run has no duration, and must not lower the mean.
   const Duration took = record.report().duration;
   if (took > Duration()) {
@@ -137,9 +137,9 @@ std::vector<std::string> HistoryStore::suites() const {
   return names;
 }
 
-Status HistoryStore::learn(const std::string& suite, const std::vector<LedgerRecord>& records) {
+Status HistoryStore::learn(const std::string& suite, const std::vector<TestResultRecord>& records) {
   auto& tests = suites_[suite];
-  for (const LedgerRecord& record : records) {
+  for (const TestResultRecord& record : records) {
     if (record.is_done) {
       take_in(record, tests[record.name]);
     }

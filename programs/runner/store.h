@@ -75,7 +75,8 @@ class HistoryStore {
   [[nodiscard]] std::vector<std::string> suites() const;
 
   // Adds the results of a run to the history, and writes the history to disk.
-  [[nodiscard]] Status learn(const std::string& suite, const std::vector<LedgerRecord>& records);
+  [[nodiscard]] Status learn(const std::string& suite,
+                             const std::vector<TestResultRecord>& records);
   // Stores a run and removes the oldest ones. `lines` are its results as JSON lines.
   [[nodiscard]] Status add_run(const PastRun& run, const std::string& lines);
   // Returns the ID for the next run.

@@ -8,8 +8,8 @@
 namespace quorate::runner {
 namespace {
 
-LedgerRecord recorded(const std::string& name, int64_t millis, std::vector<Outcome> outcomes) {
-  LedgerRecord record;
+TestResultRecord recorded(const std::string& name, int64_t millis, std::vector<Outcome> outcomes) {
+  TestResultRecord record;
   record.name = name;
   record.is_done = true;
   for (const Outcome outcome : outcomes) {

@@ -45,7 +45,7 @@ TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly
   all.end(late, Cluster::CrashKind::kKill);
   run(Duration::seconds(4));  // long enough for the other nodes to compact their logs
   ASSERT_TRUE(all.start(late));
-  DiskModel failing = plan.disk;
+  DiskParameters failing = plan.disk;
   failing.read_fails_ppm = 300'000;
   all.disk(late).set_model(failing);
   for (int i = 0; i < 20'000 && all.node(late)->failure().ok(); ++i) {
@@ -54,7 +54,7 @@ TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly
   const Status failure = all.node(late)->failure();
   ASSERT_FALSE(failure.ok());
   EXPECT_NE(failure.message().find("being installed"), std::string::npos) << failure.to_string();
-  const state::LocalRead read =
+  const state::LocalReadView read =
       all.node(late)->read_here(GroupId(1), kRegisters, {state::Consistency::kEventual, {}});
   EXPECT_EQ(read.machine, nullptr) << "half a machine answers nothing";
 
@@ -125,7 +125,7 @@ TEST(idle_groups, even_idle_groups_get_a_new_leader_when_the_disk_of_their_leade
   still.run_until(still.now() + Duration::seconds(4));
   const NodeId failed = idle.leader_of(GroupId(1));
   ASSERT_TRUE(idle.node(failed)->group(GroupId(1))->raft().quiet());
-  DiskModel failing = quiet.disk;
+  DiskParameters failing = quiet.disk;
   failing.write_fails_ppm = 1'000'000;
   idle.disk(failed).set_model(failing);
   const std::string nothing = state::encode(state::ExpireSessions{});
@@ -183,7 +183,7 @@ TEST_F(cluster, a_leader_that_keeps_its_log_for_a_slow_follower_takes_one_snapsh
   run(Duration::seconds(1));
   node::Node* const leader = all.node(all.leader_of(GroupId(1)));
   const NodeId slow = leader->id() == late ? NodeId(1) : late;
-  DiskModel stuck = plan.disk;
+  DiskParameters stuck = plan.disk;
   stuck.sync_min = stuck.sync_max = Duration::seconds(60);
   all.disk(slow).set_model(stuck);
   const uint64_t before = leader->counters().snapshots_taken;

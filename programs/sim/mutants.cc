@@ -9,7 +9,7 @@
 namespace quorate::sim {
 namespace {
 
-constexpr MutantRow kTable[] = {
+constexpr MutantSpec kTable[] = {
     // Bugs in durability: a message is sent before its state is on disk, or a restart forgets
     // state.
     {"ack_before_persist", "torn_writes", 20, "an append is acknowledged before it is durable"},
@@ -220,7 +220,7 @@ struct MutantResult {
 // seed without the mutant. If the seed still fails, the mutant was not the cause: there is a real
 // bug in the plan or in the code.
 MutantResult hunt(const std::vector<SimulationPlan>& plans, const SimulationPlan& plan,
-                  const MutantRow& row, size_t jobs) {
+                  const MutantSpec& row, size_t jobs) {
   RunnerOptions options;
   options.plan = row.plan;
   options.mutant = row.name;
@@ -237,7 +237,7 @@ MutantResult hunt(const std::vector<SimulationPlan>& plans, const SimulationPlan
       break;
     }
     verdict.seeds = totals.first_failure_seed;
-    const Report control = run_isolated(plan, totals.first_failure_seed, {});
+    const SimulationReport control = run_isolated(plan, totals.first_failure_seed, {});
     if (control.failure.empty()) {
       verdict.is_caught = true;
       verdict.how = totals.first_failure.substr(0, totals.first_failure.find('\n'));
@@ -256,7 +256,7 @@ size_t run_mutants(const std::vector<SimulationPlan>& plans, std::string_view on
   size_t hunted = 0;
   size_t survivors = 0;
   std::printf("%-34s %-14s %6s %6s  %s\n", "mutant", "plan", "seeds", "bound", "caught as");
-  for (const MutantRow& row : kTable) {
+  for (const MutantSpec& row : kTable) {
     if (!only.empty() && only != row.name) {
       continue;
     }

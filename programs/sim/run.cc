@@ -95,7 +95,7 @@ class Simulation {
     return explanation;
   }
 
-  void fill(Report& report) const {
+  void fill(SimulationReport& report) const {
     report.hash = world_.hash();
     report.events = world_.events();
     report.operations = registers_.operations() + store_.operations();
@@ -117,8 +117,10 @@ class Simulation {
   };
   // A helper that configures tracing in the middle of Simulation's member initialization, so that
   // the constructors of later members can already write to the trace.
-  struct Tracing {
-    Tracing(World& world, const RunOptions& options) { world.set_tracing(options.print_timeline); }
+  struct TracingInitializer {
+    TracingInitializer(World& world, const RunOptions& options) {
+      world.set_tracing(options.print_timeline);
+    }
   };
 
   static uint64_t hash64_of(const std::string& text) {
@@ -203,7 +205,7 @@ class Simulation {
 
   const SimulationPlan& plan_;
   World world_;
-  Tracing tracing_;
+  TracingInitializer tracing_;
   Cluster cluster_;
   SafetyChecker observer_;
   Nemesis nemesis_;
@@ -238,8 +240,8 @@ class Simulation {
 
 }  // namespace
 
-Report run(const SimulationPlan& plan, uint64_t seed, const RunOptions& options) {
-  Report report;
+SimulationReport run(const SimulationPlan& plan, uint64_t seed, const RunOptions& options) {
+  SimulationReport report;
   report.plan = plan.name;
   report.seed = seed;
   std::weak_ptr<const void> leak_token;
@@ -258,7 +260,7 @@ Report run(const SimulationPlan& plan, uint64_t seed, const RunOptions& options)
 
 // The failure message may contain spaces and line breaks, so it is encoded last, with a length
 // prefix.
-std::string encode(const Report& report) {
+std::string encode(const SimulationReport& report) {
   std::ostringstream out;
   out << report.plan << ' ' << report.seed << ' ' << report.hash << ' ' << report.events << ' '
       << report.operations << ' ' << report.answered << ' ' << report.unknown << ' '
@@ -271,7 +273,7 @@ std::string encode(const Report& report) {
   return out.str();
 }
 
-bool decode(const std::string& line, Report& report) {
+bool decode(const std::string& line, SimulationReport& report) {
   std::istringstream in(line);
   int64_t nanos = 0;
   size_t counts = 0;

@@ -18,7 +18,7 @@
 
 namespace quorate::sim {
 
-struct Report {
+struct SimulationReport {
   std::string plan;
   uint64_t seed = 0;
   std::string failure;  // empty if the run has passed
@@ -38,11 +38,12 @@ struct RunOptions {
   bool print_timeline = false;
 };
 
-[[nodiscard]] Report run(const SimulationPlan& plan, uint64_t seed, const RunOptions& options = {});
+[[nodiscard]] SimulationReport run(const SimulationPlan& plan, uint64_t seed,
+                                   const RunOptions& options = {});
 
 // Serializes a report, so that the child process that ran the simulation can send it to its parent
 // through a pipe.
-[[nodiscard]] std::string encode(const Report& report);
-[[nodiscard]] bool decode(const std::string& line, Report& report);
+[[nodiscard]] std::string encode(const SimulationReport& report);
+[[nodiscard]] bool decode(const std::string& line, SimulationReport& report);
 
 }  // namespace quorate::sim

@@ -31,7 +31,7 @@ SimulationPlan plan_of(const std::string& name) {
 class EveryPlan : public ::testing::TestWithParam<std::string> {};
 
 TEST_P(EveryPlan, each_simulation_scenario_passes_the_linearizability_check) {
-  const Report report = run(plan_of(GetParam()), 1);
+  const SimulationReport report = run(plan_of(GetParam()), 1);
   EXPECT_EQ(report.failure, "");
   EXPECT_EQ(report.undecided, 0u);
   EXPECT_GT(report.answered, 0u);

@@ -39,9 +39,9 @@ void write_all(int fd, const std::string& text) {
 }
 
 // One simulation in a child process, and its output so far.
-class Worker {
+class SimulationProcess {
  public:
-  Worker(const SimulationPlan& plan, uint64_t seed, const RunnerOptions& options)
+  SimulationProcess(const SimulationPlan& plan, uint64_t seed, const RunnerOptions& options)
       : plan_(plan), seed_(seed) {
     int ends[2];
     ASSERT(::pipe(ends) == 0);
@@ -57,16 +57,16 @@ class Worker {
       const rlimit limit{options.seconds_max, options.seconds_max + 1};
       ASSERT(::setrlimit(RLIMIT_CPU, &limit) == 0);
       set_mutant(options.mutant);
-      const Report report = run(plan, seed);
+      const SimulationReport report = run(plan, seed);
       write_all(ends[1], std::string(1, '\0') + encode(report));
       ::_exit(0);
     }
     ::close(ends[1]);
     fd_ = ends[0];
   }
-  Worker(const Worker&) = delete;
-  Worker& operator=(const Worker&) = delete;
-  ~Worker() { ::close(fd_); }
+  SimulationProcess(const SimulationProcess&) = delete;
+  SimulationProcess& operator=(const SimulationProcess&) = delete;
+  ~SimulationProcess() { ::close(fd_); }
 
   [[nodiscard]] int fd() const { return fd_; }
   void kill() { ::kill(child_, SIGKILL); }
@@ -79,15 +79,15 @@ class Worker {
     }
     return n > 0;
   }
-  Report finish() {
+  SimulationReport finish() {
     int status = 0;
     ::waitpid(child_, &status, 0);
-    Report report;
+    SimulationReport report;
     const size_t mark = text_.find('\0');
     if (mark != std::string::npos && decode(text_.substr(mark + 1), report)) {
       return report;
     }
-    report = Report{};
+    report = SimulationReport{};
     report.plan = plan_.name;
     report.seed = seed_;
     const bool endless = WIFSIGNALED(status) && WTERMSIG(status) == SIGXCPU;
@@ -109,7 +109,7 @@ class Worker {
 
 class TotalsAccumulator {
  public:
-  void add(const Report& report, const RunnerOptions& options) {
+  void add(const SimulationReport& report, const RunnerOptions& options) {
     ++totals.seeds;
     totals.events += report.events;
     totals.operations += report.operations;
@@ -163,7 +163,7 @@ class TotalsAccumulator {
 };
 
 // Waits until one worker is done; the others continue.
-Report wait_for_one(std::vector<std::unique_ptr<Worker>>& workers) {
+SimulationReport wait_for_one(std::vector<std::unique_ptr<SimulationProcess>>& workers) {
   while (true) {
     std::vector<pollfd> polls;
     for (const auto& worker : workers) {
@@ -172,7 +172,7 @@ Report wait_for_one(std::vector<std::unique_ptr<Worker>>& workers) {
     ::poll(polls.data(), polls.size(), -1);
     for (size_t i = 0; i < workers.size(); ++i) {
       if (polls[i].revents != 0 && !workers[i]->read_output()) {
-        Report report = workers[i]->finish();
+        SimulationReport report = workers[i]->finish();
         workers.erase(workers.begin() + static_cast<std::ptrdiff_t>(i));
         return report;
       }
@@ -181,9 +181,9 @@ Report wait_for_one(std::vector<std::unique_ptr<Worker>>& workers) {
 }
 
 // The pool of running child processes, at most RunnerOptions::jobs at a time.
-class WorkerPool {
+class SimulationPool {
  public:
-  WorkerPool(const RunnerOptions& options, TotalsAccumulator& sums)
+  SimulationPool(const RunnerOptions& options, TotalsAccumulator& sums)
       : options_(options), sums_(sums) {}
 
   // Starts a simulation in a child process. If the pool is full, first waits for a child to exit.
@@ -192,7 +192,7 @@ class WorkerPool {
       end_one();
     }
     if (!is_over()) {
-      workers_.push_back(std::make_unique<Worker>(plan, seed, options_));
+      workers_.push_back(std::make_unique<SimulationProcess>(plan, seed, options_));
     }
   }
   void finish() {
@@ -216,14 +216,15 @@ class WorkerPool {
 
   const RunnerOptions& options_;
   TotalsAccumulator& sums_;
-  std::vector<std::unique_ptr<Worker>> workers_;
+  std::vector<std::unique_ptr<SimulationProcess>> workers_;
 };
 
 }  // namespace
 
-Report run_isolated(const SimulationPlan& plan, uint64_t seed, const RunnerOptions& options) {
-  std::vector<std::unique_ptr<Worker>> workers;
-  workers.push_back(std::make_unique<Worker>(plan, seed, options));
+SimulationReport run_isolated(const SimulationPlan& plan, uint64_t seed,
+                              const RunnerOptions& options) {
+  std::vector<std::unique_ptr<SimulationProcess>> workers;
+  workers.push_back(std::make_unique<SimulationProcess>(plan, seed, options));
   return wait_for_one(workers);
 }
 
@@ -245,7 +246,7 @@ Totals run_many(const std::vector<SimulationPlan>& plans, const RunnerOptions& o
     return {};
   }
   TotalsAccumulator sums;
-  WorkerPool pool(options, sums);
+  SimulationPool pool(options, sums);
   const bool is_gate = options.seeds == 0;
   uint64_t each = 0;
   for (const SimulationPlan* const plan : chosen) {

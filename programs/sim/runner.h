@@ -60,12 +60,12 @@ inline constexpr uint64_t kSeedsPerUndecided = 100;
 
 // Runs one seed in a child process and returns its report. If the child dies, the report gives the
 // cause.
-[[nodiscard]] Report run_isolated(const SimulationPlan& plan, uint64_t seed,
-                                  const RunnerOptions& options);
+[[nodiscard]] SimulationReport run_isolated(const SimulationPlan& plan, uint64_t seed,
+                                            const RunnerOptions& options);
 
 // A mutant (a deliberate bug), and the number of seeds within which a plan must detect it. If it
 // goes undetected, the checks or the plan have a gap.
-struct MutantRow {
+struct MutantSpec {
   std::string_view name;  // as in MUTANT(name)
   std::string_view plan;  // the plan that must catch it
   uint64_t bound;         // seeds of that plan within which it must be caught

@@ -217,7 +217,7 @@ void SafetyChecker::check_role(NodeId id, const node::Group& group, ObservedRepl
   if (!began) {
     return;
   }
-  History& history = histories_[group.id()];
+  GroupObservations& history = histories_[group.id()];
   if (!history.leaders.empty()) {
     world_.count("leader_change");
   }
@@ -249,7 +249,8 @@ void SafetyChecker::check_leases(NodeId id, const node::Group& group) {
   }
 }
 
-void SafetyChecker::check_leader(NodeId id, const node::Group& group, const History& history) {
+void SafetyChecker::check_leader(NodeId id, const node::Group& group,
+                                 const GroupObservations& history) {
   const raft::Node& raft = group.raft();
   uint64_t newest = history.entries.empty() ? 0 : history.entries.size() - 1;
   while (newest > 0 && history.entries[newest].committed_in >= raft.term()) {
@@ -360,7 +361,7 @@ void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedRe
       values.erase(values.begin());
     }
   };
-  History& history = histories_[group.id()];
+  GroupObservations& history = histories_[group.id()];
   compare(history.digests, group.machine().digest(), "a state digest");
   if (const std::optional<uint64_t> steps = group.machine().steps_of(group.applied())) {
     compare(history.steps, *steps, "a step count");

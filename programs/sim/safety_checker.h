@@ -89,7 +89,7 @@ class SafetyChecker {
     NodeId first_seen_at;
   };
   // All observations of one Raft group so far, from all nodes.
-  struct History {
+  struct GroupObservations {
     std::map<Term, NodeId> leaders;
     std::vector<CommittedEntry> entries;  // by index; slot 0 is unused
     std::map<Index, uint64_t> digests;
@@ -116,7 +116,7 @@ class SafetyChecker {
   void check_commit(NodeId id, const node::Group& group, ObservedReplica& seen);
   void check_config(NodeId id, const node::Group& group, ObservedReplica& seen);
   void check_digest(NodeId id, const node::Group& group, ObservedReplica& seen);
-  void check_leader(NodeId id, const node::Group& group, const History& history);
+  void check_leader(NodeId id, const node::Group& group, const GroupObservations& history);
   void check_leases(NodeId id, const node::Group& group);
   void violation(NodeId id, const std::string& what);
   void report(NodeId id, const node::Group& group, const std::string& what);
@@ -125,7 +125,7 @@ class SafetyChecker {
 
   Cluster& cluster_;
   World& world_;
-  std::map<GroupId, History> histories_;
+  std::map<GroupId, GroupObservations> histories_;
   std::vector<std::vector<ObservedReplica>> seen_;  // by node, by group
   RaftPromises promises_;
   std::string violation_;

@@ -95,7 +95,7 @@ int replay(const std::vector<SimulationPlan>& plans, const Arguments& arguments)
   set_mutant(arguments.runner.mutant);
   RunOptions options;
   options.print_timeline = !arguments.quiet;
-  const Report report = run(*plan, arguments.seed, options);
+  const SimulationReport report = run(*plan, arguments.seed, options);
   for (const auto& [path, times] : report.counts) {
     std::printf("  %-24s %llu\n", path.c_str(), static_cast<unsigned long long>(times));
   }

@@ -15,7 +15,7 @@ Result<CheckpointImage> CheckpointImage::read(std::string_view bytes) {
   }
   image.engine = reader.bytes();
   image.sources.resize(reader.count(3));
-  for (Source& source : image.sources) {
+  for (SavedSource& source : image.sources) {
     for (std::string_view* const field : {&source.table, &source.shape, &source.state}) {
       *field = reader.bytes();
     }
@@ -26,7 +26,7 @@ Result<CheckpointImage> CheckpointImage::read(std::string_view bytes) {
     image.sources.erase(image.sources.begin());
   }
   image.queries.resize(reader.count(4));
-  for (Query& query : image.queries) {
+  for (SavedQuery& query : image.queries) {
     for (std::string_view* const field : {&query.target, &query.sink, &query.shape, &query.rows}) {
       *field = reader.bytes();
     }

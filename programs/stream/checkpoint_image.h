@@ -4,9 +4,9 @@
 // Job::save() writes this format:
 //
 //   version u8, engine
-//   number of sources, for each: table, its shape, SourceFeed::save()
+//   number of sources, for each: table, its shape, SourceDispatcher::save()
 //   number of queries, for each: target, the kind of its sink, the query's shape, Sink::seal()
-//   the state of each query (from OperatorGraph::save()), as encoded by StateLog::add()
+//   the state of each query (from OperatorGraph::save()), as encoded by CheckpointChain::add()
 //
 // The "shape" of a table or query is a text that describes the parts of its definition on which the
 // saved state depends. An edited script can resume from the checkpoint only if the shapes of the
@@ -24,12 +24,12 @@ namespace quorate::stream {
 struct CheckpointImage {
   static constexpr uint8_t kVersion = 7;
 
-  struct Source {
+  struct SavedSource {
     std::string_view table;
     std::string_view shape;
     std::string_view state;
   };
-  struct Query {
+  struct SavedQuery {
     std::string_view target;
     std::string_view sink;
     std::string_view shape;
@@ -37,9 +37,9 @@ struct CheckpointImage {
   };
   std::string_view engine;
   uint64_t taken_at = 0;   // wall clock time of the checkpoint; 0 (very old) if it was not saved
-  std::string_view marks;  // the result of Cluster::save_marks()
-  std::vector<Source> sources;
-  std::vector<Query> queries;
+  std::string_view marks;  // the result of ClusterConnector::save_marks()
+  std::vector<SavedSource> sources;
+  std::vector<SavedQuery> queries;
   std::string_view log;
   [[nodiscard]] static Result<CheckpointImage> read(std::string_view bytes);
 };

@@ -12,7 +12,7 @@ Checkpointer::~Checkpointer() {
   }
 }
 
-Result<std::optional<Checkpoint>> Checkpointer::newest() {
+Result<std::optional<StoredCheckpoint>> Checkpointer::newest() {
   auto checkpoint = store_->newest();
   if (checkpoint.ok() && checkpoint->has_value()) {
     number_ = (*checkpoint)->name.number;
@@ -21,7 +21,7 @@ Result<std::optional<Checkpoint>> Checkpointer::newest() {
   return checkpoint;
 }
 
-void Checkpointer::begin(Checkpoint checkpoint, Fill fill, Clock::time_point since) {
+void Checkpointer::begin(StoredCheckpoint checkpoint, Fill fill, Clock::time_point since) {
   checkpoint_ = std::move(checkpoint);
   number_ = checkpoint_.name.number;
   next_ = since + pause_;

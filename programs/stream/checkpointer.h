@@ -29,12 +29,12 @@ class Checkpointer {
  public:
   using Clock = std::chrono::steady_clock;
 
-  Checkpointer(std::unique_ptr<Checkpoints> store, std::chrono::milliseconds pause)
+  Checkpointer(std::unique_ptr<CheckpointStorage> store, std::chrono::milliseconds pause)
       : store_(std::move(store)), pause_(pause) {}
   ~Checkpointer();
 
   // Returns the newest complete checkpoint. New checkpoints continue its numbering.
-  [[nodiscard]] Result<std::optional<Checkpoint>> newest();
+  [[nodiscard]] Result<std::optional<StoredCheckpoint>> newest();
 
   // Returns true if the next checkpoint should begin: the interval has passed, and the previous
   // checkpoint is complete. The first checkpoint does not wait for the interval if the sinks have
@@ -45,32 +45,33 @@ class Checkpointer {
   // Returns true if the next checkpoint has been due for a whole interval.
   [[nodiscard]] bool is_overdue() const { return Clock::now() >= next_ + pause_; }
   // Returns the file name of the next checkpoint. The name of an incremental checkpoint also has
-  // the number of the full checkpoint that it builds on; StateLog::add() fills that in later.
+  // the number of the full checkpoint that it builds on; CheckpointChain::add() fills that in
+  // later.
   [[nodiscard]] CheckpointName next() const {
     return {.attempt = store_->attempt(), .number = number_ + 1};
   }
   // A callback that serializes the job's state into the checkpoint. It also sets the parts of the
   // file name that say how incremental checkpoints build on each other (CheckpointName). Runs on
   // the writer thread.
-  using Fill = std::function<Status(Checkpoint&)>;
+  using Fill = std::function<Status(StoredCheckpoint&)>;
   // Starts a thread that calls `fill` and then stores the checkpoint. `since` is the time at which
   // the job paused to capture its state. The checkpoint's duration and the interval until the next
   // checkpoint are both measured from that time.
-  void begin(Checkpoint checkpoint, Fill fill, Clock::time_point since);
+  void begin(StoredCheckpoint checkpoint, Fill fill, Clock::time_point since);
   // Returns true if a checkpoint has completed since the last call. With `wait`, first blocks until
   // the checkpoint in flight, if any, is complete.
   [[nodiscard]] Result<bool> completed(bool wait);
 
-  [[nodiscard]] Checkpoints& store() const { return *store_; }
+  [[nodiscard]] CheckpointStorage& store() const { return *store_; }
   [[nodiscard]] const CheckpointCosts& costs() const { return costs_; }
 
  private:
-  const std::unique_ptr<Checkpoints> store_;
+  const std::unique_ptr<CheckpointStorage> store_;
   const std::chrono::milliseconds pause_;
   uint64_t number_ = 0;  // number of the last checkpoint that was begun
   Clock::time_point next_ = Clock::now();
-  Checkpoint checkpoint_;  // the checkpoint being written; only the writer thread uses it
-  uint64_t bytes_ = 0;     // the size of that checkpoint in bytes
+  StoredCheckpoint checkpoint_;  // the checkpoint being written; only the writer thread uses it
+  uint64_t bytes_ = 0;           // the size of that checkpoint in bytes
   std::future<Status> writing_;
   Clock::time_point begun_;
   Clock::time_point written_;  // set by the writer thread before `writing_` is ready

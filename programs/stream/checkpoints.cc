@@ -185,7 +185,7 @@ Result<std::string> read_checkpoint_file(const std::string& path) {
 
 namespace {
 
-class CheckpointDirectory final : public Checkpoints {
+class CheckpointDirectory final : public CheckpointStorage {
  public:
   // `lock` is the descriptor that holds the flock() on the directory.
   CheckpointDirectory(std::string path, int lock) : path_(std::move(path)), lock_(lock) {}
@@ -200,10 +200,10 @@ class CheckpointDirectory final : public Checkpoints {
     }
   }
 
-  Result<std::optional<Checkpoint>> newest() override {
+  Result<std::optional<StoredCheckpoint>> newest() override {
     const auto names = complete_ones();
     if (names.empty()) {
-      return std::optional<Checkpoint>();
+      return std::optional<StoredCheckpoint>();
     }
     const CheckpointName& newest = names.rbegin()->second;
     const auto read = [folder = path_ + "/", newest](const std::string& name) {
@@ -218,10 +218,11 @@ class CheckpointDirectory final : public Checkpoints {
     };
     auto bytes = read(newest.text());
     RETURN_IF_ERROR(bytes);
-    return std::optional(Checkpoint{.name = newest, .bytes = std::move(*bytes), .read = read});
+    return std::optional(
+        StoredCheckpoint{.name = newest, .bytes = std::move(*bytes), .read = read});
   }
 
-  Status complete(const Checkpoint& checkpoint) override {
+  Status complete(const StoredCheckpoint& checkpoint) override {
     RETURN_IF_ERROR(write_checkpoint_file(path_ + "/" + checkpoint.name.text(), checkpoint.bytes));
     // Keep the previous checkpoint too, in case the new one gets corrupted.
     std::vector<std::string> kept;
@@ -268,7 +269,7 @@ class CheckpointDirectory final : public Checkpoints {
 
 }  // namespace
 
-Result<std::unique_ptr<Checkpoints>> open_checkpoints(const std::string& directory) {
+Result<std::unique_ptr<CheckpointStorage>> open_checkpoints(const std::string& directory) {
   RETURN_IF_ERROR(check_local(directory));
   std::error_code error;
   std::filesystem::create_directories(directory, error);
@@ -282,7 +283,7 @@ Result<std::unique_ptr<Checkpoints>> open_checkpoints(const std::string& directo
   }
   auto checkpoints = std::make_unique<CheckpointDirectory>(directory, lock);
   checkpoints->remove_drafts();
-  return std::unique_ptr<Checkpoints>(std::move(checkpoints));
+  return std::unique_ptr<CheckpointStorage>(std::move(checkpoints));
 }
 
 }  // namespace quorate::stream

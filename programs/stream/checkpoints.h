@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Checkpoints: stores the state that a job needs to resume after its process has died.
+// CheckpointStorage: stores the state that a job needs to resume after its process has died.
 //
 // A checkpoint is taken at a barrier, which is a point between two batches:
 //
@@ -67,7 +67,7 @@ inline constexpr std::string_view kDraft = ".draft";
 // A missing file is reported as kUnavailable, because its disk may just not be mounted yet.
 [[nodiscard]] Result<std::string> read_checkpoint_file(const std::string& path);
 
-struct Checkpoint {
+struct StoredCheckpoint {
   CheckpointName name = {};
   std::string bytes = {};
   // Reads the file of an earlier checkpoint, by name. An incremental checkpoint needs such files
@@ -81,20 +81,20 @@ struct Checkpoint {
   int64_t event_time = 0;
   std::string slowest = {};                      // the table with the lowest watermark
   std::map<std::string, uint64_t> sources = {};  // rows read from each table
-  DroppedInput losses = {};
+  DroppedRowCounts losses = {};
   LoadMetrics load = {};
 };
 
-class Checkpoints {
+class CheckpointStorage {
  public:
-  virtual ~Checkpoints() = default;
+  virtual ~CheckpointStorage() = default;
   // Returns the number of this attempt (one execution of the job by a worker), which becomes part
   // of checkpoint names. It is 0 for a job on a single machine.
   [[nodiscard]] virtual uint64_t attempt() const { return 0; }
   // A checkpoint is taken early when the sinks buffer more bytes than this.
   [[nodiscard]] virtual size_t held_bytes_max() const { return 64 << 20; }
   // Returns the newest complete checkpoint, or nullopt if the job starts from scratch.
-  [[nodiscard]] virtual Result<std::optional<Checkpoint>> newest() = 0;
+  [[nodiscard]] virtual Result<std::optional<StoredCheckpoint>> newest() = 0;
   // Compaction uses read() and write() to merge several checkpoint files into one. Both may run
   // concurrently with complete(). By default both fail, which suits a store that has no files. A
   // job with such a store cannot compact, so it saves its full state from time to time.
@@ -106,11 +106,12 @@ class Checkpoints {
   }
   // Commits the checkpoint durably, so that a restart resumes from it. Called from a background
   // thread, one call at a time.
-  [[nodiscard]] virtual Status complete(const Checkpoint& checkpoint) = 0;
+  [[nodiscard]] virtual Status complete(const StoredCheckpoint& checkpoint) = 0;
 };
 
 // Opens a local directory as a store, and creates it if needed. Only one process can use it at a
 // time.
-[[nodiscard]] Result<std::unique_ptr<Checkpoints>> open_checkpoints(const std::string& directory);
+[[nodiscard]] Result<std::unique_ptr<CheckpointStorage>> open_checkpoints(
+    const std::string& directory);
 
 }  // namespace quorate::stream

@@ -25,11 +25,11 @@ class Rows {
     engine_ = std::move(*engine);
     auto statements = engine_->read("test.sql", script);
     EXPECT_TRUE(statements.ok()) << statements.status().message();
-    const kernel::Table& table = statements->front().table;
-    auto decoder = Decoder::make(*engine_, table, header);
+    const kernel::ConnectorTable& table = statements->front().table;
+    auto decoder = RowDecoder::make(*engine_, table, header);
     EXPECT_TRUE(decoder.ok()) << decoder.status().message();
     decoder_ = std::move(*decoder);
-    std::vector<kernel::Column> columns = table.columns;
+    std::vector<kernel::ColumnSpec> columns = table.columns;
     columns.push_back({"the watermark", "TIMESTAMP"});
     auto sink = make_line_sink(*engine_, columns, false, false, {[this](std::string_view text) {
       text_ += text;
@@ -54,7 +54,7 @@ class Rows {
 
  private:
   std::unique_ptr<kernel::Engine> engine_;
-  std::unique_ptr<Decoder> decoder_;
+  std::unique_ptr<RowDecoder> decoder_;
   std::unique_ptr<Sink> sink_;
   std::string text_;
 };
@@ -182,7 +182,7 @@ TEST(Decoder, running_out_of_memory_fails_decoding_instead_of_skipping_the_line)
   ASSERT_TRUE(engine.ok());
   const auto statements = (*engine)->read("test.sql", kTable);
   ASSERT_TRUE(statements.ok()) << statements.status().message();
-  const auto decoder = Decoder::make(**engine, statements->front().table, "");
+  const auto decoder = RowDecoder::make(**engine, statements->front().table, "");
   ASSERT_TRUE(decoder.ok()) << decoder.status().message();
   const auto limited = (*engine)->read("limit.sql", "SET memory_limit = '4MB'");
   ASSERT_TRUE(limited.ok()) << limited.status().message();

@@ -24,23 +24,23 @@ Status push_part(Batch& rows, size_t begin, size_t end, const std::function<Stat
 
 }  // namespace
 
-Status SourceFeed::push_to(const std::vector<FeedTarget>& targets, Batch& rows) {
+Status SourceDispatcher::push_to(const std::vector<FeedTarget>& targets, Batch& rows) {
   for (const FeedTarget& target : targets) {
     RETURN_IF_ERROR(kernel::error_at(target.place, target.source->receive(0, rows)));
   }
   return Status::success();
 }
 
-void SourceFeed::add(Operator& target, const std::vector<kernel::Window>& windows,
-                     const std::string& place) {
+void SourceDispatcher::add(Operator& target, const std::vector<kernel::WindowSpec>& windows,
+                           const std::string& place) {
   targets_.push_back({&target, place});
-  for (const kernel::Window& window : windows) {
+  for (const kernel::WindowSpec& window : windows) {
     grain_ = std::gcd(grain_, window.slide);
     windows_.push_back(window);
   }
 }
 
-void SourceFeed::open(std::unique_ptr<Source> source, const kernel::Table& table) {
+void SourceDispatcher::open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table) {
   source_ = std::move(source);
   table_ = table.name;
   columns_ = table.columns.size();
@@ -58,7 +58,7 @@ void SourceFeed::open(std::unique_ptr<Source> source, const kernel::Table& table
   }
 }
 
-Status SourceFeed::read() {
+Status SourceDispatcher::read() {
   using Clock = std::chrono::steady_clock;
   const bool waits = !source_->is_ready();
   const Clock::time_point begin = Clock::now();
@@ -104,14 +104,14 @@ Status SourceFeed::read() {
   return advance(limit);
 }
 
-Time SourceFeed::arrival_time() const {
+Time SourceDispatcher::arrival_time() const {
   if (goes_by_clock_ && !has_ended()) {
     return std::max(clock_time(), reached_);
   }
   return clock_time();
 }
 
-Status SourceFeed::receive(Batch& rows) {
+Status SourceDispatcher::receive(Batch& rows) {
   if (arrival_columns_.empty()) {
     return deliver(rows);
   }
@@ -121,10 +121,10 @@ Status SourceFeed::receive(Batch& rows) {
   return status;
 }
 
-Status SourceFeed::push_skipped() {
+Status SourceDispatcher::push_skipped() {
   const std::vector<SkippedLine> lines = source_->take_skipped();
   for (size_t begin = 0; !skipped_targets_.empty() && begin < lines.size();) {
-    kernel::TextRows texts(3);
+    kernel::TextBatchBuilder texts(3);
     size_t row = 0;
     for (; row < kernel::kBatchRowsMax && begin < lines.size(); ++row, ++begin) {
       texts.set(0, row, lines[begin].place);
@@ -140,7 +140,7 @@ Status SourceFeed::push_skipped() {
 // Passes a batch to the operators. Each row can advance the watermark. If a row advances it far
 // enough that a window may close, the batch is split after that row, and the operators get the new
 // watermark before the remaining rows. So batch boundaries do not affect which rows are late.
-Status SourceFeed::deliver(Batch& rows) {
+Status SourceDispatcher::deliver(Batch& rows) {
   const std::vector<Time> watermarks = rows.times(columns_);
   const Time limit = goes_by_clock_ ? kernel::kEndOfTime : source_->limit();
   const Time newest =
@@ -172,14 +172,14 @@ Status SourceFeed::deliver(Batch& rows) {
   return Status::success();
 }
 
-Status SourceFeed::push(Batch& rows) {
+Status SourceDispatcher::push(Batch& rows) {
   if (!late_targets_.empty()) {
     RETURN_IF_ERROR(push_late(rows));
   }
   return push_to(targets_, rows);
 }
 
-Status SourceFeed::push_late(Batch& rows) {
+Status SourceDispatcher::push_late(Batch& rows) {
   const std::vector<Time> times = rows.times(time_column_);
   for (size_t begin = 0; begin < times.size(); ++begin) {
     size_t end = begin;
@@ -197,17 +197,17 @@ Status SourceFeed::push_late(Batch& rows) {
 
 // Returns true if a row with this event time is late for at least one windowed query. With sliding
 // windows, a row belongs to several windows of a query, and is late once all of them have closed.
-bool SourceFeed::is_late(Time time) const {
+bool SourceDispatcher::is_late(Time time) const {
   if (time_ == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
     return false;
   }
-  return std::any_of(windows_.begin(), windows_.end(), [&](const kernel::Window& window) {
+  return std::any_of(windows_.begin(), windows_.end(), [&](const kernel::WindowSpec& window) {
     const Time rest = ((time % window.slide) + window.slide) % window.slide;
     return time - rest + window.size <= time_;
   });
 }
 
-Result<std::string> SourceFeed::save() const {
+Result<std::string> SourceDispatcher::save() const {
   std::string bytes;
   Writer writer(bytes);
   writer.u64(static_cast<uint64_t>(time_));
@@ -224,8 +224,8 @@ Result<std::string> SourceFeed::save() const {
   return bytes;
 }
 
-Status SourceFeed::each_position(Reader& reader,
-                                 const std::function<Status(std::string_view)>& visit) const {
+Status SourceDispatcher::each_position(Reader& reader,
+                                       const std::function<Status(std::string_view)>& visit) const {
   for (size_t left = reader.count(1); left > 0; --left) {
     RETURN_IF_ERROR(visit(reader.bytes()));
   }
@@ -235,7 +235,7 @@ Status SourceFeed::each_position(Reader& reader,
   return Status::success();
 }
 
-Status SourceFeed::restore(std::string_view bytes) {
+Status SourceDispatcher::restore(std::string_view bytes) {
   Reader reader(bytes);
   time_ = reached_ = static_cast<Time>(reader.u64());
   rows_ = reader.varint();
@@ -248,7 +248,7 @@ Status SourceFeed::restore(std::string_view bytes) {
   });
 }
 
-Status SourceFeed::release(std::string_view bytes) {
+Status SourceDispatcher::release(std::string_view bytes) {
   Reader reader(bytes);
   (void)reader.u64();
   (void)reader.varint();
@@ -261,7 +261,7 @@ Status SourceFeed::release(std::string_view bytes) {
   });
 }
 
-void SourceFeed::note(Progress progress) {
+void SourceDispatcher::note(Progress progress) {
   positions_ = std::move(progress.positions);
   rows_ += progress.rows;
   skipped_ = progress.skipped;
@@ -269,7 +269,7 @@ void SourceFeed::note(Progress progress) {
   partitions_ = std::move(progress.partitions);
 }
 
-std::vector<Partition> SourceFeed::partitions() const {
+std::vector<PartitionWatermark> SourceDispatcher::partitions() const {
   auto partitions = source_ == nullptr ? partitions_ : source_->partitions();
   if (partitions.empty() && time_ != kernel::kBeginOfTime && !has_ended()) {
     partitions.push_back({"", time_, lag()});
@@ -277,7 +277,7 @@ std::vector<Partition> SourceFeed::partitions() const {
   return partitions;
 }
 
-Status SourceFeed::advance(Time time) {
+Status SourceDispatcher::advance(Time time) {
   time_ = time;
   reached_ = std::max(reached_, time);
   for (const auto* targets : {&targets_, &late_targets_, &skipped_targets_}) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// SourceFeed: reads a table, tracks its watermark, and passes the rows and the watermark to the
-// operators that use the table.
+// SourceDispatcher: reads a table, tracks its watermark, and passes the rows and the watermark to
+// the operators that use the table.
 //
 // In a parallel job (reader_pool.h), each reader thread has a feed for each table. The main job
 // also has a feed for each table, but that feed reads nothing. It tracks the progress of the reader
@@ -20,13 +20,14 @@
 
 namespace quorate::stream {
 
-class SourceFeed {
+class SourceDispatcher {
  public:
   // Adds an operator that receives the table's rows. `windows` are the time windows of the
   // operator's query. The feed needs them to detect late rows, and to advance the watermark in the
   // middle of a batch when a window ends there. `place` is the query's position in the script, for
   // error messages.
-  void add(Operator& target, const std::vector<kernel::Window>& windows, const std::string& place);
+  void add(Operator& target, const std::vector<kernel::WindowSpec>& windows,
+           const std::string& place);
   // Adds an operator that receives the rows whose window has already closed.
   void add_late(Operator& target, const std::string& place) {
     late_targets_.push_back({&target, place});
@@ -35,7 +36,7 @@ class SourceFeed {
   void add_skipped(Operator& target, const std::string& place) {
     skipped_targets_.push_back({&target, place});
   }
-  void open(std::unique_ptr<Source> source, const kernel::Table& table);
+  void open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table);
   // Stops read() from passing watermarks to the operators; only advance() does so afterwards.
   // Reader threads use this, because the main job decides their watermark. Call it before read().
   void follow() { follows_ = true; }
@@ -71,7 +72,7 @@ class SourceFeed {
   [[nodiscard]] uint64_t lag() const { return source_ == nullptr ? lag_ : source_->lag(); }
   // Returns the partitions that may be holding back the watermark. An unpartitioned source counts
   // as one partition.
-  [[nodiscard]] std::vector<Partition> partitions() const;
+  [[nodiscard]] std::vector<PartitionWatermark> partitions() const;
   // Returns the time spent reading since the last call, excluding waits for input and the time of
   // the operators.
   [[nodiscard]] std::chrono::nanoseconds take_work() { return std::exchange(work_, {}); }
@@ -91,7 +92,7 @@ class SourceFeed {
     uint64_t rows = 0;     // since the previous report
     uint64_t skipped = 0;  // a running total
     uint64_t lag = 0;
-    std::vector<Partition> partitions;
+    std::vector<PartitionWatermark> partitions;
   };
   void note(Progress progress);
   [[nodiscard]] const std::vector<std::string>& positions() const { return positions_; }
@@ -126,7 +127,7 @@ class SourceFeed {
   std::vector<FeedTarget> targets_;
   std::vector<FeedTarget> late_targets_;
   std::vector<FeedTarget> skipped_targets_;
-  std::vector<kernel::Window> windows_;
+  std::vector<kernel::WindowSpec> windows_;
   Time grain_ = 0;      // every window ends at a multiple of this; 0: no windows
   size_t columns_ = 0;  // number of table columns; the watermark column follows them
   size_t time_column_ = 0;
@@ -143,7 +144,7 @@ class SourceFeed {
   std::vector<std::string> released_;
   uint64_t skipped_ = 0;
   uint64_t lag_ = 0;
-  std::vector<Partition> partitions_;
+  std::vector<PartitionWatermark> partitions_;
   std::chrono::nanoseconds work_ = {};
 };
 

@@ -37,7 +37,7 @@ class Files : public testing::Test {
   }
 
   std::string path_;
-  kernel::Table table_;
+  kernel::ConnectorTable table_;
   int newest_ = 0;
 };
 

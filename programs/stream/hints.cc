@@ -59,17 +59,17 @@ std::string hint_for(std::string_view error) {
   return "";
 }
 
-std::string_view advice_for(const kernel::Node& node) {
+std::string_view advice_for(const kernel::PlanNode& node) {
   switch (node.kind) {
-    case kernel::Node::Kind::kJoin:
+    case kernel::PlanNode::Kind::kJoin:
       if (node.is_interval) {
         return "Join rows that are closer in time";
       }
       return "Join rows that are close in time with BETWEEN, or give the tables "
              "the option keep, which limits how long their rows are retained";
-    case kernel::Node::Kind::kSession: return "Use a shorter gap";
-    case kernel::Node::Kind::kAggregate:
-    case kernel::Node::Kind::kQuery: return "Use shorter windows, or fewer groups";
+    case kernel::PlanNode::Kind::kSession: return "Use a shorter gap";
+    case kernel::PlanNode::Kind::kAggregate:
+    case kernel::PlanNode::Kind::kQuery: return "Use shorter windows, or fewer groups";
     default: return "Let idle keys expire with the option state_ttl of the input tables";
   }
 }

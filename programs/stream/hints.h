@@ -14,6 +14,6 @@ namespace quorate::stream {
 [[nodiscard]] std::string hint_for(std::string_view error);
 
 // Suggests how to reduce the state of an operator that has exceeded the memory limit.
-[[nodiscard]] std::string_view advice_for(const kernel::Node& node);
+[[nodiscard]] std::string_view advice_for(const kernel::PlanNode& node);
 
 }  // namespace quorate::stream

@@ -39,7 +39,7 @@ constexpr int kRestPerCatchUp = 4;
 
 bool reads(const kernel::Statement& query, const std::string& table) {
   return query.kind == Kind::kQuery &&
-         std::ranges::any_of(query.plan.nodes, [&table](const kernel::Node& node) {
+         std::ranges::any_of(query.plan.nodes, [&table](const kernel::PlanNode& node) {
            return node.table == table || node.table == kernel::late_table(table) ||
                   node.table == kernel::skipped_table(table);
          });
@@ -48,7 +48,7 @@ bool reads(const kernel::Statement& query, const std::string& table) {
 std::string describe(const kernel::Statement& query) {
   std::string text = query.target.empty() ? "query\n" : "query into " + query.target + "\n";
   for (size_t i = 0; i < query.plan.nodes.size(); ++i) {
-    const kernel::Node& node = query.plan.nodes[i];
+    const kernel::PlanNode& node = query.plan.nodes[i];
     text += "  " + std::to_string(i) + ": " + node.text;
     for (const size_t input : node.inputs) {
       text += (input == node.inputs.front() ? "  <- " : ", ") + std::to_string(input);
@@ -56,7 +56,7 @@ std::string describe(const kernel::Statement& query) {
     std::string waits;
     if (node.is_updating) {
       waits = "emits updates and deletions";
-    } else if (node.kind == kernel::Node::Kind::kOver || node.left_waits) {
+    } else if (node.kind == kernel::PlanNode::Kind::kOver || node.left_waits) {
       waits = "when the watermark passes a row's event time";
     } else {
       waits = waits_for(node);
@@ -68,8 +68,9 @@ std::string describe(const kernel::Statement& query) {
 
 }  // namespace
 
-Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, OutputMode output,
-                                       Cluster* cluster, std::unique_ptr<kernel::Engine> engine,
+Result<std::unique_ptr<Job>> Job::make(const std::vector<SqlScript>& scripts, OutputMode output,
+                                       ClusterConnector* cluster,
+                                       std::unique_ptr<kernel::Engine> engine,
                                        const ResourceLimits& resources) {
   if (engine == nullptr) {
     auto opened = kernel::Engine::open();
@@ -79,7 +80,7 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
   auto job = std::make_unique<Job>();
   job->engine_ = std::move(engine);
   job->resources_ = resources;
-  job->functions_ = std::make_unique<JobFunctions>(resources.python, cluster);
+  job->functions_ = std::make_unique<UdfEvaluator>(resources.python, cluster);
   RETURN_IF_ERROR(job->engine_->connect(*job->functions_));
   if (resources.memory_bytes > 0) {
     RETURN_IF_ERROR(job->engine_->limit_memory(resources.memory_bytes));
@@ -90,7 +91,7 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
   if (output != OutputMode::kValidated) {
     job->engine_->know_ends(is_complete);
   }
-  for (const Script& script : scripts) {
+  for (const SqlScript& script : scripts) {
     auto statements = job->engine_->read(script.name, script.text);
     if (const std::string hint = hint_for(statements.status().message()); !hint.empty()) {
       return statements.status().saying(statements.status().message() + "\n" + hint);
@@ -173,8 +174,8 @@ Status Job::claim(const kernel::Statement& query) {
     return Status::success();
   }
   std::vector<FileUse> claims = {{query.target, true}};
-  for (const kernel::Node& node : query.plan.nodes) {
-    if (node.kind == kernel::Node::Kind::kSource) {
+  for (const kernel::PlanNode& node : query.plan.nodes) {
+    if (node.kind == kernel::PlanNode::Kind::kSource) {
       claims.push_back({node.table, false});
     }
   }
@@ -210,7 +211,7 @@ Status Job::claim(const kernel::Statement& query) {
 
 // Fails if this job cannot access the table. A local job needs --cluster for a table that is stored
 // in a cluster, and a job in a cluster cannot use standard input or output.
-Status Job::check_place(const kernel::Table& table) const {
+Status Job::check_place(const kernel::ConnectorTable& table) const {
   if (is_in_cluster(table) && cluster_ == nullptr && output_ != OutputMode::kRefused) {
     return Status(
         Code::kInvalidArgument,
@@ -235,7 +236,7 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
     }
     return make_line_sink(*engine_, columns, false, false, {standard_output()});
   }
-  const kernel::Table& table = tables_.at(query.target);
+  const kernel::ConnectorTable& table = tables_.at(query.target);
   if (is_in_kafka(table)) {
     return kafka::open_sink(*engine_, table, columns);
   }
@@ -282,7 +283,7 @@ Status Job::start(bool is_resumed) {
     auto sink = sink_of(statement, is_resumed);
     RETURN_IF_ERROR(error_of(statement.target, sink.status()));
     Time grain = 0;  // all windows over this materialized view end at multiples of this
-    for (const kernel::Window& window : windows_of(statement)) {
+    for (const kernel::WindowSpec& window : windows_of(statement)) {
       grain = statement.plan.is_view ? std::gcd(grain, window.slide) : 0;
     }
     auto graph = std::make_unique<OperatorGraph>(statement.plan, **sink, grain);
@@ -297,7 +298,8 @@ Status Job::start(bool is_resumed) {
 }
 
 Status Job::open_feeds() {
-  const auto source_of = [this](const kernel::Table& table) -> Result<std::unique_ptr<Source>> {
+  const auto source_of =
+      [this](const kernel::ConnectorTable& table) -> Result<std::unique_ptr<Source>> {
     if (is_in_cluster(table)) {
       return cluster_->open_source(*engine_, table);
     }
@@ -308,7 +310,7 @@ Status Job::open_feeds() {
   };
   size_t number = 0;
   for (auto& [name, feed] : feeds_) {
-    const kernel::Table& table = tables_.at(name);
+    const kernel::ConnectorTable& table = tables_.at(name);
     auto source = source_of(table);
     RETURN_IF_ERROR(error_of(name, source.status()));
     if (share_ && !(*source)->divide(*share_) && !share_->has(number++)) {
@@ -331,8 +333,8 @@ const Job::ActiveQuery* Job::running_view(const std::string& name) const {
   return found == running_.end() ? nullptr : &*found;
 }
 
-std::vector<kernel::Window> Job::windows_of(const kernel::Statement& query) const {
-  std::vector<kernel::Window> windows = timed_windows(query.plan);
+std::vector<kernel::WindowSpec> Job::windows_of(const kernel::Statement& query) const {
+  std::vector<kernel::WindowSpec> windows = timed_windows(query.plan);
   for (const kernel::Statement& other : statements_) {
     if (query.plan.is_view && &other > &query && reads(other, query.target)) {
       std::ranges::copy(windows_of(other), std::back_inserter(windows));
@@ -342,9 +344,9 @@ std::vector<kernel::Window> Job::windows_of(const kernel::Statement& query) cons
 }
 
 Status Job::connect(const kernel::Statement& query, const OperatorGraph& graph) {
-  const std::vector<kernel::Window> windows = windows_of(query);
-  for (const kernel::Node& node : query.plan.nodes) {
-    if (node.kind != kernel::Node::Kind::kSource) {
+  const std::vector<kernel::WindowSpec> windows = windows_of(query);
+  for (const kernel::PlanNode& node : query.plan.nodes) {
+    if (node.kind != kernel::PlanNode::Kind::kSource) {
       continue;
     }
     Operator& target = *graph.source(node.table);
@@ -369,7 +371,7 @@ Status Job::connect(const kernel::Statement& query, const OperatorGraph& graph) 
 
 Status Job::run() {
   RETURN_IF_ERROR(functions_->start());
-  std::optional<Checkpoint> checkpoint;
+  std::optional<StoredCheckpoint> checkpoint;
   if (barriers_) {
     auto newest = barriers_->newest();
     RETURN_IF_ERROR(newest);
@@ -394,7 +396,7 @@ Status Job::run() {
 
 Status Job::read_all() {
   while (true) {
-    SourceFeed* const next = next_feed();
+    SourceDispatcher* const next = next_feed();
     if (next == nullptr || is_done()) {
       return finish();
     }
@@ -418,7 +420,7 @@ Status Job::read_all() {
 // watermark goes first, because windows cannot close until that watermark advances. A feed without
 // an event time is treated as tied for the lowest watermark, and tied feeds take turns. If no feed
 // has rows, all are polled in turn, because a source advances its watermark only when it is read.
-SourceFeed* Job::next_feed() {
+SourceDispatcher* Job::next_feed() {
   Time slowest = kernel::kEndOfTime;
   for (const auto& [name, feed] : feeds_) {
     const bool has_time = feed.reached() != kernel::kBeginOfTime;
@@ -426,8 +428,8 @@ SourceFeed* Job::next_feed() {
       slowest = std::min(slowest, feed.reached());
     }
   }
-  SourceFeed* next = nullptr;
-  const auto place = [slowest](const SourceFeed& feed) {
+  SourceDispatcher* next = nullptr;
+  const auto place = [slowest](const SourceDispatcher& feed) {
     const bool is_ready = feed.source().is_ready();
     const Time reached = feed.reached() == kernel::kBeginOfTime ? slowest : feed.reached();
     return std::tuple(!is_ready, is_ready ? reached : kernel::kBeginOfTime,
@@ -538,7 +540,7 @@ std::vector<std::string> Job::objections() const {
       continue;
     }
     const std::string query = "query " + std::to_string(++number) + ": ";
-    for (const kernel::Node& node : statement.plan.nodes) {
+    for (const kernel::PlanNode& node : statement.plan.nodes) {
       if (waits_for_end(node)) {
         objections.push_back(query +
                              "it emits rows only when the input ends: " + statement.plan.obstacle);
@@ -564,7 +566,7 @@ std::vector<std::string> Job::silent_queries() const {
 }
 
 // Returns true if the node reads an unbounded table, directly or through materialized views.
-bool Job::has_no_end(const kernel::Node& node) const {
+bool Job::has_no_end(const kernel::PlanNode& node) const {
   for (const kernel::Statement& view : statements_) {
     if (view.plan.is_view && view.target == node.table) {
       return std::ranges::any_of(view.plan.nodes,
@@ -579,8 +581,8 @@ bool Job::has_no_end(const kernel::Node& node) const {
 }
 
 std::string Job::silence_of(const kernel::Statement& query) const {
-  const auto is_open = [this](const kernel::Node& node) { return has_no_end(node); };
-  for (const kernel::Node& node : query.plan.nodes) {
+  const auto is_open = [this](const kernel::PlanNode& node) { return has_no_end(node); };
+  for (const kernel::PlanNode& node : query.plan.nodes) {
     const bool waits = query.kind == Kind::kQuery && waits_for_end(node);
     if (const auto* const source = waits ? find_upstream(query.plan, node, is_open) : nullptr) {
       return "this query emits rows only when its input ends, and " + source->table +
@@ -590,8 +592,8 @@ std::string Job::silence_of(const kernel::Statement& query) const {
   return {};
 }
 
-DroppedInput Job::losses() const {
-  DroppedInput losses;
+DroppedRowCounts Job::losses() const {
+  DroppedRowCounts losses;
   for (const ActiveQuery& one : running_) {
     losses.late += one.graph->late_rows();
     losses.timeless += one.graph->timeless_rows();
@@ -655,9 +657,9 @@ uint64_t Job::rows_read() const {
 
 namespace {
 
-std::string shape_of(const kernel::Table& table) {
+std::string shape_of(const kernel::ConnectorTable& table) {
   std::string text;
-  for (const kernel::Column& column : table.columns) {
+  for (const kernel::ColumnSpec& column : table.columns) {
     text += column.name + ' ' + column.type + ' ';
   }
   for (const auto& [option, value] : table.options) {
@@ -675,15 +677,15 @@ std::string shape_of(const kernel::Table& table) {
 
 // Returns true if the plan node keeps state. A query with such a node can be restored from a
 // checkpoint only if the query is unchanged (see add_shape()).
-bool keeps_state(const kernel::Node& node) {
+bool keeps_state(const kernel::PlanNode& node) {
   switch (node.kind) {
-    case kernel::Node::Kind::kSource:
-    case kernel::Node::Kind::kMap:
-    case kernel::Node::Kind::kExpand:
-    case kernel::Node::Kind::kUnion:
-    case kernel::Node::Kind::kTimed:
-    case kernel::Node::Kind::kUnique:
-    case kernel::Node::Kind::kLookup: return false;
+    case kernel::PlanNode::Kind::kSource:
+    case kernel::PlanNode::Kind::kMap:
+    case kernel::PlanNode::Kind::kExpand:
+    case kernel::PlanNode::Kind::kUnion:
+    case kernel::PlanNode::Kind::kTimed:
+    case kernel::PlanNode::Kind::kUnique:
+    case kernel::PlanNode::Kind::kLookup: return false;
     default: return true;
   }
 }
@@ -695,7 +697,7 @@ bool keeps_state(const kernel::Node& node) {
 // plan or any of those views keeps state.
 bool Job::add_shape(const kernel::Plan& plan, std::string& text) const {
   bool has_state = false;
-  for (const kernel::Node& node : plan.nodes) {
+  for (const kernel::PlanNode& node : plan.nodes) {
     text += std::to_string(static_cast<int>(node.kind)) + node.text;
     for (const size_t input : node.inputs) {
       text += ' ' + std::to_string(input);
@@ -721,7 +723,7 @@ std::string Job::kind_of_sink(const ActiveQuery& query) const {
   if (found == tables_.end()) {
     return "";
   }
-  const kernel::Table& table = found->second;
+  const kernel::ConnectorTable& table = found->second;
   return option(table, "connector") + (table.rotate > 0 ? " rotating" : "") +
          (option(table, "delivery") == "at_least_once" ? " at least once" : "");
 }
@@ -749,7 +751,7 @@ Result<Checkpointer::Fill> Job::save() {
     writer.bytes(*state);
   }
   const SnapshotScope scope = log_.next();
-  std::vector<kernel::Snapshot> states;
+  std::vector<kernel::SnapshotSerializer> states;
   writer.varint(running_.size());
   for (const ActiveQuery& query : running_) {
     auto state = query.graph->snapshot(scope);
@@ -765,9 +767,9 @@ Result<Checkpointer::Fill> Job::save() {
   }
   head_ = std::make_shared<const std::string>(std::move(bytes));
   return Checkpointer::Fill(
-      [this, scope, states = std::move(states), head = head_](Checkpoint& made) {
+      [this, scope, states = std::move(states), head = head_](StoredCheckpoint& made) {
         std::string all;
-        for (const kernel::Snapshot& one : states) {
+        for (const kernel::SnapshotSerializer& one : states) {
           const auto state = one();
           RETURN_IF_ERROR(state);
           all.reserve(all.size() + state->size() + 10);
@@ -781,7 +783,7 @@ Result<Checkpointer::Fill> Job::save() {
 }
 
 // Tables and queries that are new in the script start empty. The state of removed ones is dropped.
-Status Job::restore(const Checkpoint& checkpoint) {
+Status Job::restore(const StoredCheckpoint& checkpoint) {
   const auto image = CheckpointImage::read(checkpoint.bytes);
   RETURN_IF_ERROR(image);
   if (image->engine != kernel::engine_version()) {
@@ -791,9 +793,10 @@ Status Job::restore(const Checkpoint& checkpoint) {
                       ". Start the job without the checkpoint, or use the release that wrote it");
   }
   const auto added = std::ranges::find_if(feeds_, [&](const auto& feed) {
-    return std::ranges::count(image->sources, feed.first, &CheckpointImage::Source::table) == 0;
+    return std::ranges::count(image->sources, feed.first, &CheckpointImage::SavedSource::table) ==
+           0;
   });
-  for (const CheckpointImage::Source& source : image->sources) {
+  for (const CheckpointImage::SavedSource& source : image->sources) {
     const std::string name(source.table);
     const auto feed = feeds_.find(name);
     if (feed == feeds_.end() && added != feeds_.end()) {
@@ -819,7 +822,7 @@ Status Job::restore(const Checkpoint& checkpoint) {
   return restore_queries(checkpoint, *image);
 }
 
-Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage& image) {
+Status Job::restore_queries(const StoredCheckpoint& checkpoint, const CheckpointImage& image) {
   const auto read = [&](const std::string& name) -> Result<std::string> {
     const auto bytes = checkpoint.read(name);
     RETURN_IF_ERROR(bytes);
@@ -831,7 +834,7 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
   RETURN_IF_ERROR(states);
   std::vector<Reader> readers(states->begin(), states->end());
   std::vector<const ActiveQuery*> restored;
-  for (const CheckpointImage::Query& query : image.queries) {
+  for (const CheckpointImage::SavedQuery& query : image.queries) {
     std::vector<std::string_view> of_query;
     for (Reader& reader : readers) {
       of_query.push_back(reader.bytes());
@@ -867,7 +870,7 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
       std::equal(running_.begin(), running_.end(), restored.begin(), restored.end(),
                  [](const ActiveQuery& one, const ActiveQuery* old) { return &one == old; });
   if (!is_same || checkpoint.is_foreign) {
-    log_ = StateLog();
+    log_ = CheckpointChain();
     return Status::success();
   }
   // Reset the operators' change tracking, by calling save() with SnapshotScope::kNothing. Otherwise
@@ -882,7 +885,7 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
 // retract rows. The query would receive retractions of rows that it has never seen.
 Status Job::check_new_queries(const std::vector<const ActiveQuery*>& restored) const {
   for (const ActiveQuery& query : running_) {
-    for (const kernel::Node& node : query.plan->nodes) {
+    for (const kernel::PlanNode& node : query.plan->nodes) {
       const ActiveQuery* const view = running_view(node.table);
       if (view != nullptr && view->plan->is_updating() &&
           std::ranges::count(restored, view) != std::ranges::count(restored, &query)) {
@@ -921,7 +924,7 @@ Result<const Job::ActiveQuery*> Job::find_query(
   return nullptr;
 }
 
-Status Job::export_state(const Checkpoint& checkpoint, const std::string& directory) {
+Status Job::export_state(const StoredCheckpoint& checkpoint, const std::string& directory) {
   // An export must not open any source. Pretend that the job has two reader threads, because
   // start() then leaves it to those threads to open the sources.
   parts_ = 2;
@@ -943,7 +946,7 @@ Status Job::export_state(const Checkpoint& checkpoint, const std::string& direct
   return Status::success();
 }
 
-Status Job::check_marks(const std::optional<Checkpoint>& checkpoint) {
+Status Job::check_marks(const std::optional<StoredCheckpoint>& checkpoint) {
   const auto image = checkpoint ? CheckpointImage::read(checkpoint->bytes)
                                 : Result<CheckpointImage>(CheckpointImage());
   RETURN_IF_ERROR(image);
@@ -975,7 +978,7 @@ Status Job::publish() {
     const ActiveQuery& query = running_[i];
     RETURN_IF_ERROR(query.at_sink(query.sink->put_out(image->queries[i].rows)));
   }
-  for (const CheckpointImage::Source& source : image->sources) {
+  for (const CheckpointImage::SavedSource& source : image->sources) {
     RETURN_IF_ERROR(feeds_.at(std::string(source.table)).release(source.state));
   }
   return Status::success();
@@ -983,7 +986,7 @@ Status Job::publish() {
 
 // Drives the background compaction of checkpoint files: collects a finished result, and starts
 // another compaction if one is due. A failed compaction is retried after the next checkpoint. If
-// compactions keep failing, StateLog eventually asks for a full checkpoint.
+// compactions keep failing, CheckpointChain eventually asks for a full checkpoint.
 // REQUIRES: no checkpoint is being written, because the checkpoint thread modifies log_.
 void Job::join_files() {
   if (joining_.valid()) {
@@ -999,7 +1002,7 @@ void Job::join_files() {
   }
 }
 
-Result<Job::JoinedTable> Job::join(const std::vector<CheckpointName>& files) const {
+Result<Job::CompactedCheckpoint> Job::join(const std::vector<CheckpointName>& files) const {
   std::vector<std::string> states;
   // The compacted file must represent the same checkpoint as the last of `files`. So it gets a copy
   // of that last file's head, which holds the source positions and the sink rows.
@@ -1009,7 +1012,7 @@ Result<Job::JoinedTable> Job::join(const std::vector<CheckpointName>& files) con
     RETURN_IF_ERROR(bytes);
     const auto image = CheckpointImage::read(*bytes);
     RETURN_IF_ERROR(image);
-    RETURN_IF_ERROR(StateLog::read_states(image->log, states));
+    RETURN_IF_ERROR(CheckpointChain::read_states(image->log, states));
     head = bytes->substr(0, bytes->size() - image->log.size());
   }
   std::vector<Reader> readers(states.begin(), states.end());
@@ -1026,8 +1029,8 @@ Result<Job::JoinedTable> Job::join(const std::vector<CheckpointName>& files) con
   states.clear();
   const CheckpointName name{
       .attempt = barriers_->store().attempt(), .number = files.back().number, .is_part = true};
-  RETURN_IF_ERROR(barriers_->store().write(name, StateLog::whole(state, std::move(head))));
-  return JoinedTable{name, state.size()};
+  RETURN_IF_ERROR(barriers_->store().write(name, CheckpointChain::whole(state, std::move(head))));
+  return CompactedCheckpoint{name, state.size()};
 }
 
 // If a checkpoint has completed, writes its output rows to the sinks. Then begins the next
@@ -1060,7 +1063,7 @@ Status Job::barrier(bool is_last) {
   join_files();
   auto state = save();
   RETURN_IF_ERROR(state);
-  Checkpoint checkpoint{
+  StoredCheckpoint checkpoint{
       .name = barriers_->next(), .rows = rows_read(), .losses = losses(), .load = load()};
   for (const auto& [table, feed] : feeds_) {
     checkpoint.sources[table] = feed.rows();
@@ -1090,11 +1093,11 @@ constexpr uint64_t kRowsAheadMax = 1'000'000;
 
 // Returns the lowest watermark of all readers. Idle readers are ignored. If all are idle, the
 // highest watermark is returned.
-Time time_of(const std::vector<PartialResult>& partials, const std::string& table) {
+Time time_of(const std::vector<ReaderOutput>& partials, const std::string& table) {
   Time slowest = kernel::kEndOfTime;
   Time latest = kernel::kBeginOfTime;
   bool has_ended = true;
-  for (const PartialResult& partial : partials) {
+  for (const ReaderOutput& partial : partials) {
     const auto found = partial.tables.find(table);
     if (found == partial.tables.end() || found->second.reached == kernel::kEndOfTime) {
       continue;
@@ -1110,18 +1113,18 @@ Time time_of(const std::vector<PartialResult>& partials, const std::string& tabl
 
 }  // namespace
 
-// Job::ThreadInstance: each reader thread runs its own copy of the job, on its share of the input.
+// Job::ReaderThreadJob: each reader thread runs its own copy of the job, on its share of the input.
 // The original job (the "main job") outlives all copies.
-class Job::ThreadInstance final : public ReaderTask {
+class Job::ReaderThreadJob final : public ReaderTask {
  public:
-  static Result<std::unique_ptr<ReaderTask>> make(const Job& whole, const ReaderShare& share) {
+  static Result<std::unique_ptr<ReaderTask>> make(const Job& whole, const ReaderAssignment& share) {
     auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_, nullptr, whole.resources_);
     RETURN_IF_ERROR(job);
     (*job)->share_ = share;
     (*job)->functions_->report_to(*whole.functions_);
     RETURN_IF_ERROR((*job)->start(true));
     for (auto& [name, feed] : (*job)->feeds_) {
-      const SourceFeed& known = whole.feeds_.at(name);
+      const SourceDispatcher& known = whole.feeds_.at(name);
       feed.follow();
       for (const std::string& position : known.positions()) {
         if (feed.has_source()) {
@@ -1132,14 +1135,15 @@ class Job::ThreadInstance final : public ReaderTask {
     }
     const size_t held_max =
         whole.barriers_ ? whole.barriers_->store().held_bytes_max() / share.count : SIZE_MAX;
-    return std::unique_ptr<ReaderTask>(std::make_unique<ThreadInstance>(std::move(*job), held_max));
+    return std::unique_ptr<ReaderTask>(
+        std::make_unique<ReaderThreadJob>(std::move(*job), held_max));
   }
 
-  ThreadInstance(std::unique_ptr<Job> job, size_t held_max)
+  ReaderThreadJob(std::unique_ptr<Job> job, size_t held_max)
       : job_(std::move(job)), held_max_(held_max) {}
 
   Result<bool> work() override {
-    SourceFeed* const next = job_->next_feed();
+    SourceDispatcher* const next = job_->next_feed();
     if (next == nullptr || job_->rows_read() - taken_ > kRowsAheadMax ||
         job_->held_bytes() > held_max_) {
       return false;
@@ -1148,8 +1152,8 @@ class Job::ThreadInstance final : public ReaderTask {
     return true;
   }
 
-  Result<PartialResult> collect(const CollectRequest& request) override {
-    PartialResult partial;
+  Result<ReaderOutput> collect(const CollectRequest& request) override {
+    ReaderOutput partial;
     taken_ = job_->rows_read();
     for (auto& [name, feed] : job_->feeds_) {
       if (feed.has_source()) {
@@ -1183,7 +1187,7 @@ class Job::ThreadInstance final : public ReaderTask {
   // result for a query such as count(*), which only the main job may do.
   // REQUIRES: the operators hold no state (collect() moves it to the main job), so that the new
   // watermark closes no window in this thread.
-  static Status tell(SourceFeed& feed, Time time) {
+  static Status tell(SourceDispatcher& feed, Time time) {
     return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
   }
 
@@ -1215,8 +1219,9 @@ Status Job::read_in_parts() {
     request.times[name] = feed.time();
     request.released[name] = {};
   }
-  const auto parts = ReaderPool::start(
-      parts_, [this](const ReaderShare& share) { return ThreadInstance::make(*this, share); });
+  const auto parts = ReaderPool::start(parts_, [this](const ReaderAssignment& share) {
+    return ReaderThreadJob::make(*this, share);
+  });
   RETURN_IF_ERROR(parts);
   while (true) {
     const auto begin = std::chrono::steady_clock::now();
@@ -1237,13 +1242,13 @@ Status Job::read_in_parts() {
   }
 }
 
-Status Job::merge(const std::vector<PartialResult>& partials) {
-  std::map<std::string, SourceFeed::Progress> progress;
+Status Job::merge(const std::vector<ReaderOutput>& partials) {
+  std::map<std::string, SourceDispatcher::Progress> progress;
   for (size_t part = 0; part < partials.size(); ++part) {
-    const PartialResult& partial = partials[part];
+    const ReaderOutput& partial = partials[part];
     steps_.note(part, partial.work);
     for (const auto& [name, table] : partial.tables) {
-      SourceFeed::Progress& sum = progress[name];
+      SourceDispatcher::Progress& sum = progress[name];
       sum.positions.push_back(table.position);
       sum.rows += table.rows;
       sum.skipped += table.skipped;
@@ -1265,15 +1270,15 @@ Status Job::merge(const std::vector<PartialResult>& partials) {
 // windows for which they still accept rows. So the main job advances only to the watermarks that it
 // last sent to the readers in `request`. Then `request` is updated with the watermarks to send
 // next.
-Status Job::tell_time(const std::vector<PartialResult>& partials, CollectRequest& request) {
+Status Job::tell_time(const std::vector<ReaderOutput>& partials, CollectRequest& request) {
   for (auto& [name, feed] : feeds_) {
     const Time reached = time_of(partials, name);
-    Time& told = request.times.at(name);
+    Time& requested_time = request.times.at(name);
     if (reached == kernel::kEndOfTime) {
       RETURN_IF_ERROR(feed.advance(kernel::kEndOfTime));
     } else {
-      RETURN_IF_ERROR(feed.advance(told));
-      told = std::max(told, reached);
+      RETURN_IF_ERROR(feed.advance(requested_time));
+      requested_time = std::max(requested_time, reached);
     }
     // Tell the readers which input will never be replayed, so that they can release it. In a job
     // without checkpoints, this is all input that the main job has collected so far.
@@ -1323,7 +1328,7 @@ Status Job::prepare(kernel::Statement& statement) {
                         ", and one of the two emits updates. Combine them with UNION ALL");
     }
   }
-  const kernel::Table& target = tables_.at(statement.target);
+  const kernel::ConnectorTable& target = tables_.at(statement.target);
   const auto view = [this](const std::string& name) {
     const auto found = std::ranges::find_if(statements_, [&name](const kernel::Statement& one) {
       return one.plan.is_view && one.target == name;
@@ -1383,7 +1388,7 @@ Status Job::explain_out_of_memory(const Status& status) const {
     return status;
   }
   const ActiveQuery* query = nullptr;
-  const kernel::Node* node = nullptr;
+  const kernel::PlanNode* node = nullptr;
   size_t max = 0;
   for (const ActiveQuery& one : running_) {
     const std::vector<size_t> bytes = one.graph->bytes();
@@ -1440,7 +1445,7 @@ std::vector<OperatorStats> Job::take_work() {
 std::vector<PartitionLoad> Job::slowest_partitions() const {
   std::vector<PartitionLoad> loads;
   for (const auto& [table, feed] : feeds_) {
-    for (const Partition& one : feed.partitions()) {
+    for (const PartitionWatermark& one : feed.partitions()) {
       loads.push_back({one.name.empty() ? table : table + "/" + one.name,
                        std::max<int64_t>(one.time, 0), one.lag});
     }

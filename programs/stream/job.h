@@ -11,6 +11,7 @@
 #include <string_view>
 #include <vector>
 
+#include "programs/stream/checkpoint_chain.h"
 #include "programs/stream/checkpoint_image.h"
 #include "programs/stream/checkpointer.h"
 #include "programs/stream/connectors/cluster.h"
@@ -18,15 +19,14 @@
 #include "programs/stream/connectors/sink.h"
 #include "programs/stream/connectors/source.h"
 #include "programs/stream/feed.h"
-#include "programs/stream/job_functions.h"
 #include "programs/stream/operators/graph.h"
 #include "programs/stream/reader_pool.h"
-#include "programs/stream/state_log.h"
 #include "programs/stream/step_metrics.h"
+#include "programs/stream/udf_evaluator.h"
 
 namespace quorate::stream {
 
-struct Script {
+struct SqlScript {
   std::string name;  // used in error messages
   std::string text;
 };
@@ -51,7 +51,7 @@ class Job {
   // tables that are stored in Quorate, and must outlive the job. If `engine` is null, the job opens
   // one, which takes about 30 ms.
   [[nodiscard]] static Result<std::unique_ptr<Job>> make(
-      const std::vector<Script>& scripts, OutputMode output, Cluster* cluster = nullptr,
+      const std::vector<SqlScript>& scripts, OutputMode output, ClusterConnector* cluster = nullptr,
       std::unique_ptr<kernel::Engine> engine = nullptr, const ResourceLimits& resources = {});
 
   // Sets the number of reader threads (reader_pool.h). With 1, the thread that calls run() does the
@@ -59,14 +59,15 @@ class Job {
   void divide(size_t parts) { parts_ = parts; }
   // Enables checkpoints at the interval `pause`, and makes the job resume from the newest one. Call
   // it before run().
-  void keep(std::unique_ptr<Checkpoints> checkpoints, std::chrono::milliseconds pause) {
+  void keep(std::unique_ptr<CheckpointStorage> checkpoints, std::chrono::milliseconds pause) {
     barriers_.emplace(std::move(checkpoints), pause);
   }
   // Runs until all sources have ended.
   [[nodiscard]] Status run();
   // Writes the state of a checkpoint to Parquet files in the directory, one per stateful operator.
   // Call it instead of run().
-  [[nodiscard]] Status export_state(const Checkpoint& checkpoint, const std::string& directory);
+  [[nodiscard]] Status export_state(const StoredCheckpoint& checkpoint,
+                                    const std::string& directory);
   // Describes the operators of each query.
   [[nodiscard]] std::string explain() const;
   // Returns one line for each reason why a query cannot run indefinitely or resume from a
@@ -78,7 +79,7 @@ class Job {
   // Returns the warnings to print when the job ends, such as the counts of late and skipped rows.
   [[nodiscard]] std::vector<std::string> notes() const;
   [[nodiscard]] const std::vector<kernel::Statement>& statements() const { return statements_; }
-  [[nodiscard]] DroppedInput losses() const;
+  [[nodiscard]] DroppedRowCounts losses() const;
   [[nodiscard]] uint64_t rows_read() const;
   // Returns the CPU time and row latencies of all generator sources together, for benchmarks. The
   // result is empty for a parallel job, whose sources belong to the reader threads.
@@ -92,7 +93,7 @@ class Job {
   }
 
  private:
-  class ThreadInstance;  // the copy of this job that a reader thread runs
+  class ReaderThreadJob;  // the copy of this job that a reader thread runs
   struct ActiveQuery {
     // These two functions add context to an error. at() prefixes it with the query's position in
     // the script, and at_sink() with the name of the table that the query writes.
@@ -117,15 +118,15 @@ class Job {
   [[nodiscard]] Status check(const kernel::Statement& statement) const;
   // Explains why the query will never emit a row. Returns "" if it can emit rows.
   [[nodiscard]] std::string silence_of(const kernel::Statement& query) const;
-  [[nodiscard]] Status check_place(const kernel::Table& table) const;
+  [[nodiscard]] Status check_place(const kernel::ConnectorTable& table) const;
   [[nodiscard]] Status claim(const kernel::Statement& query);
   // Fails if an option of a table has no effect, because no query reads or writes that table.
   [[nodiscard]] Status check_unused_options() const;
   // Returns the running query of the materialized view with this name, or null.
   [[nodiscard]] const ActiveQuery* running_view(const std::string& name) const;
   // Returns the windows of the query, and of the queries that read its materialized view.
-  [[nodiscard]] std::vector<kernel::Window> windows_of(const kernel::Statement& query) const;
-  [[nodiscard]] bool has_no_end(const kernel::Node& node) const;
+  [[nodiscard]] std::vector<kernel::WindowSpec> windows_of(const kernel::Statement& query) const;
+  [[nodiscard]] bool has_no_end(const kernel::PlanNode& node) const;
   [[nodiscard]] Status start(bool is_resumed);
   [[nodiscard]] Status connect(const kernel::Statement& query, const OperatorGraph& graph);
   [[nodiscard]] Status open_feeds();
@@ -134,7 +135,7 @@ class Job {
                                                         bool is_resumed);
   [[nodiscard]] Result<std::shared_ptr<Sink>> sink_of(const kernel::Statement& query,
                                                       bool is_resumed);
-  [[nodiscard]] SourceFeed* next_feed();  // null: all have ended
+  [[nodiscard]] SourceDispatcher* next_feed();  // null: all have ended
   [[nodiscard]] bool has_ended() const;
   [[nodiscard]] size_t held_bytes() const;  // bytes of output that all sinks buffer
   [[nodiscard]] Status finish();
@@ -162,14 +163,14 @@ class Job {
 
   // The next three functions run a job that has several reader threads (see reader_pool.h).
   [[nodiscard]] Status read_in_parts();
-  [[nodiscard]] Status merge(const std::vector<PartialResult>& partials);
-  [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials,
+  [[nodiscard]] Status merge(const std::vector<ReaderOutput>& partials);
+  [[nodiscard]] Status tell_time(const std::vector<ReaderOutput>& partials,
                                  CollectRequest& request);
 
   // The next functions take and restore checkpoints.
   [[nodiscard]] Status barrier(bool is_last);
   [[nodiscard]] Result<Checkpointer::Fill> save();
-  [[nodiscard]] Status restore(const Checkpoint& checkpoint);
+  [[nodiscard]] Status restore(const StoredCheckpoint& checkpoint);
   // Called when a checkpoint is complete. The sinks now write the output rows that were held back
   // and stored in the checkpoint. The sources may discard earlier input, which will never be
   // replayed; a queue source, for example, acknowledges its messages.
@@ -177,12 +178,13 @@ class Job {
   // Compacts the checkpoint files into one on another thread, once the incremental changes in them
   // are as large as the full state.
   void join_files();
-  struct JoinedTable {
+  struct CompactedCheckpoint {
     CheckpointName name;
     size_t bytes = 0;  // size of the compacted state
   };
-  [[nodiscard]] Result<JoinedTable> join(const std::vector<CheckpointName>& files) const;
-  [[nodiscard]] Status restore_queries(const Checkpoint& checkpoint, const CheckpointImage& image);
+  [[nodiscard]] Result<CompactedCheckpoint> join(const std::vector<CheckpointName>& files) const;
+  [[nodiscard]] Status restore_queries(const StoredCheckpoint& checkpoint,
+                                       const CheckpointImage& image);
   [[nodiscard]] bool add_shape(const kernel::Plan& plan, std::string& text) const;
   [[nodiscard]] std::string shape_of_query(const ActiveQuery& query) const;
   // These functions prevent the job from starting with a state that is older than the contents of
@@ -190,7 +192,7 @@ class Job {
   [[nodiscard]] bool has_marks() const {
     return cluster_ != nullptr && output_ != OutputMode::kNowhere;
   }
-  [[nodiscard]] Status check_marks(const std::optional<Checkpoint>& checkpoint);
+  [[nodiscard]] Status check_marks(const std::optional<StoredCheckpoint>& checkpoint);
   [[nodiscard]] std::string save_marks();  // must precede Sink::seal()
 
   [[nodiscard]] std::string kind_of_sink(const ActiveQuery& query) const;
@@ -207,22 +209,23 @@ class Job {
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
   ResourceLimits resources_;
-  std::unique_ptr<JobFunctions> functions_;  // declared before engine_, which uses it
+  std::unique_ptr<UdfEvaluator> functions_;  // declared before engine_, which uses it
   std::unique_ptr<kernel::Engine> engine_;
-  std::vector<Script> scripts_;
+  std::vector<SqlScript> scripts_;
   std::vector<kernel::Statement> statements_;
-  std::map<std::string, kernel::Table> tables_;
+  std::map<std::string, kernel::ConnectorTable> tables_;
   std::map<std::string, FileUse> claims_;  // the first use of each file, by path
   OutputMode output_ = OutputMode::kLines;
-  Cluster* cluster_ = nullptr;
+  ClusterConnector* cluster_ = nullptr;
   std::vector<ActiveQuery> running_;
-  std::map<std::string, SourceFeed> feeds_;  // by table
-  StateLog log_;  // owned by the writer thread while a checkpoint is in flight
+  std::map<std::string, SourceDispatcher> feeds_;  // by table
+  CheckpointChain log_;  // owned by the writer thread while a checkpoint is in flight
   // The part of the newest checkpoint that precedes the operator state: the source positions and
   // the rows for the sinks. publish() needs it once the checkpoint is complete.
   std::shared_ptr<const std::string> head_;
-  std::optional<Checkpointer> barriers_;      // declared after the members that its thread uses
-  std::future<Result<JoinedTable>> joining_;  // compaction in progress; uses the store of barriers_
+  std::optional<Checkpointer> barriers_;  // declared after the members that its thread uses
+  std::future<Result<CompactedCheckpoint>>
+      joining_;  // compaction in progress; uses the store of barriers_
   // catch_up() emits the results of a large window in steps. While input rows are waiting, the next
   // step does not start before this time, so that the job can read those rows.
   std::chrono::steady_clock::time_point next_catch_up_;
@@ -230,13 +233,13 @@ class Job {
   std::chrono::steady_clock::duration update_took_ = {};
   std::chrono::steady_clock::time_point memory_checked_;
   std::map<std::string, uint64_t>
-      rows_saved_;  // SourceFeed::rows() at the last checkpoint, by table
+      rows_saved_;  // SourceDispatcher::rows() at the last checkpoint, by table
   LoadMeter meter_;
   StepMetrics steps_;
-  uint64_t turns_ = 0;  // sequence number for SourceFeed::turn()
+  uint64_t turns_ = 0;  // sequence number for SourceDispatcher::turn()
   size_t parts_ = 1;
   bool is_resumed_ = false;
-  std::optional<ReaderShare> share_;  // set if this is a reader thread's copy of the job
+  std::optional<ReaderAssignment> share_;  // set if this is a reader thread's copy of the job
 };
 
 }  // namespace quorate::stream

@@ -223,22 +223,22 @@ TEST_F(Jobs, a_job_does_not_resume_if_its_output_file_has_lost_rows) {
 }
 
 // A checkpoint store that kills its job after a given number of checkpoints.
-class Dying final : public Checkpoints {
+class Dying final : public CheckpointStorage {
  public:
-  Dying(std::unique_ptr<Checkpoints> store, int left, int& joined)
+  Dying(std::unique_ptr<CheckpointStorage> store, int left, int& joined)
       : store_(std::move(store)), left_(left), joined_(joined) {}
-  Result<std::optional<Checkpoint>> newest() override { return store_->newest(); }
+  Result<std::optional<StoredCheckpoint>> newest() override { return store_->newest(); }
   Result<std::string> read(const std::string& name) const override { return store_->read(name); }
   Status write(const CheckpointName& name, std::string_view bytes) override {
     ++joined_;
     return store_->write(name, bytes);
   }
-  Status complete(const Checkpoint& checkpoint) override {
+  Status complete(const StoredCheckpoint& checkpoint) override {
     return --left_ < 0 ? Status(Code::kUnavailable, "killed") : store_->complete(checkpoint);
   }
 
  private:
-  const std::unique_ptr<Checkpoints> store_;
+  const std::unique_ptr<CheckpointStorage> store_;
   int left_;
   int& joined_;
 };
@@ -386,11 +386,13 @@ TEST_F(Jobs, a_missing_file_of_a_checkpoint_is_named) {
 }
 
 // Stops an unbounded job after it has read the given number of rows, or after ten seconds.
-class Enough final : public Checkpoints {
+class Enough final : public CheckpointStorage {
  public:
   explicit Enough(uint64_t rows) : rows_(rows) {}
-  Result<std::optional<Checkpoint>> newest() override { return std::optional<Checkpoint>(); }
-  Status complete(const Checkpoint& checkpoint) override {
+  Result<std::optional<StoredCheckpoint>> newest() override {
+    return std::optional<StoredCheckpoint>();
+  }
+  Status complete(const StoredCheckpoint& checkpoint) override {
     return checkpoint.rows >= rows_          ? Status(Code::kAlreadyExists, "enough")
            : checkpoint.name.number >= 1'000 ? Status(Code::kTimeout, "too few rows")
                                              : Status::success();
@@ -446,33 +448,34 @@ TEST_F(Jobs, each_row_reaches_the_topic_once_whichever_thread_read_it) {
 }
 
 // Keeps the newest checkpoint in memory.
-class Kept final : public Checkpoints {
+class Kept final : public CheckpointStorage {
  public:
-  explicit Kept(Checkpoint& newest) : newest_(newest) {}
-  Result<std::optional<Checkpoint>> newest() override {
+  explicit Kept(StoredCheckpoint& newest) : newest_(newest) {}
+  Result<std::optional<StoredCheckpoint>> newest() override {
     return newest_.name.number == 0 ? std::nullopt : std::optional(newest_);
   }
-  Status complete(const Checkpoint& checkpoint) override {
+  Status complete(const StoredCheckpoint& checkpoint) override {
     newest_ = checkpoint;
     return Status::success();
   }
 
  private:
-  Checkpoint& newest_;
+  StoredCheckpoint& newest_;
 };
 
 // A fake cluster whose only table ends once a position is released, or after ten seconds.
-class Releasing final : public Cluster {
+class Releasing final : public ClusterConnector {
  public:
   Result<kernel::ExternalFunctions::Values> look_up(const std::string&,
                                                     const std::vector<std::string>&) override {
     return Status(Code::kUnavailable, "there are no keys");
   }
-  Result<std::unique_ptr<Sink>> open_sink(kernel::Engine&, const kernel::Table&,
-                                          const std::vector<kernel::Column>&) override {
+  Result<std::unique_ptr<Sink>> open_sink(kernel::Engine&, const kernel::ConnectorTable&,
+                                          const std::vector<kernel::ColumnSpec>&) override {
     return Status(Code::kInvalidArgument, "nothing is written here");
   }
-  Result<std::unique_ptr<Source>> open_source(kernel::Engine&, const kernel::Table&) override {
+  Result<std::unique_ptr<Source>> open_source(kernel::Engine&,
+                                              const kernel::ConnectorTable&) override {
     return std::unique_ptr<Source>(std::make_unique<Words>(released_));
   }
   [[nodiscard]] bool is_released() const { return released_; }
@@ -519,7 +522,7 @@ TEST_F(Jobs, a_query_without_a_source_runs_once) {
   const std::string script =
       "CREATE TABLE \"out\" (n BIGINT) WITH (connector = 'kafka', brokers = '" + brokers.address() +
       "'); INSERT INTO \"out\" VALUES (4711);";
-  Checkpoint checkpoint;
+  StoredCheckpoint checkpoint;
   for (const bool is_first : {true, false}) {
     const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
     ASSERT_TRUE(job.ok()) << job.status().message();

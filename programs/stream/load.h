@@ -30,7 +30,7 @@ struct PartitionLoad {
   uint64_t lag = 0;        // rows that were not read yet
 };
 
-struct DroppedInput {
+struct DroppedRowCounts {
   uint64_t late = 0;      // rows that arrived after their window had closed
   uint64_t timeless = 0;  // rows whose event time is NULL
   uint64_t skipped = 0;   // lines that could not be read

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "programs/stream/operators/partitions.h"
+#include "programs/stream/operators/keyed_record_store.h"
 
 #include <gtest/gtest.h>
 
@@ -20,7 +20,7 @@ std::string as_records(const std::vector<std::string>& list) {
   return records;
 }
 
-void expect_records(const Partitions& partitions, const RecordLists& lists) {
+void expect_records(const KeyedRecordStore& partitions, const RecordLists& lists) {
   size_t count = 0;
   for (const auto& [hash, list] : lists) {
     EXPECT_EQ(partitions.find(hash), as_records(list)) << hash;
@@ -31,7 +31,7 @@ void expect_records(const Partitions& partitions, const RecordLists& lists) {
 
 TEST(Partitions, snapshots_taken_during_random_edits_restore_the_same_records_in_order) {
   std::mt19937 bernoulli(1);
-  Partitions partitions;
+  KeyedRecordStore partitions;
   RecordLists lists;
   std::vector<std::string> pieces;
   for (kernel::Time time = 0; time < 2000; ++time) {
@@ -55,7 +55,7 @@ TEST(Partitions, snapshots_taken_during_random_edits_restore_the_same_records_in
     const auto scope =
         random() % 20 == 0 ? kernel::SnapshotScope::kAll : kernel::SnapshotScope::kChanges;
     pieces.push_back(*partitions.snapshot(scope)());
-    Partitions copy;
+    KeyedRecordStore copy;
     ASSERT_TRUE(copy.import({pieces.begin(), pieces.end()}).ok());
     expect_records(partitions, lists);
     expect_records(copy, lists);
@@ -64,7 +64,7 @@ TEST(Partitions, snapshots_taken_during_random_edits_restore_the_same_records_in
 }
 
 TEST(Partitions, lazily_removed_records_are_absent_from_full_and_incremental_snapshots) {
-  Partitions partitions;
+  KeyedRecordStore partitions;
   partitions.append(1, as_records({"a", "b", "a"}), 0);
   const std::string first = *partitions.snapshot(kernel::SnapshotScope::kAll)();
   EXPECT_TRUE(partitions.remove_lazily(1, as_records({"a"}), 0));
@@ -72,7 +72,7 @@ TEST(Partitions, lazily_removed_records_are_absent_from_full_and_incremental_sna
   EXPECT_TRUE(partitions.remove_lazily(1, as_records({"c"}), 0));
   for (const auto scope : {kernel::SnapshotScope::kChanges, kernel::SnapshotScope::kAll}) {
     const std::string piece = *partitions.snapshot(scope)();
-    Partitions copy;
+    KeyedRecordStore copy;
     ASSERT_TRUE(copy.import({first, piece}).ok());
     expect_records(copy, {{1, {"b", "a"}}});
   }
@@ -82,11 +82,11 @@ TEST(Partitions, lazily_removed_records_are_absent_from_full_and_incremental_sna
 }
 
 TEST(Partitions, a_damaged_snapshot_is_refused) {
-  Partitions partitions;
+  KeyedRecordStore partitions;
   partitions.append(1, as_records({"one", "two"}), 0);
   const std::string piece = *partitions.snapshot(kernel::SnapshotScope::kAll)();
   for (size_t size = 2; size < piece.size(); ++size) {
-    EXPECT_FALSE(Partitions().import({std::string_view(piece).substr(0, size)}).ok()) << size;
+    EXPECT_FALSE(KeyedRecordStore().import({std::string_view(piece).substr(0, size)}).ok()) << size;
   }
   EXPECT_FALSE(partitions.remove(1, as_records({"three"}), 0));
 }

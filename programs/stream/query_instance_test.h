@@ -37,14 +37,14 @@ class QueryInstance {
     auto engine = kernel::Engine::open();
     EXPECT_TRUE(engine.ok());
     engine_ = std::move(*engine);
-    engine_->know_ends([is_live](const kernel::Table&) { return !is_live; });
+    engine_->know_ends([is_live](const kernel::ConnectorTable&) { return !is_live; });
     auto statements = engine_->read("test.sql", std::string(kBid) + std::string(query));
     if (!statements.ok()) {
       ADD_FAILURE() << statements.status().message();
       return;
     }
     statements_ = std::move(*statements);
-    auto decoder = Decoder::make(*engine_, statements_[0].table, "");
+    auto decoder = RowDecoder::make(*engine_, statements_[0].table, "");
     EXPECT_TRUE(decoder.ok()) << decoder.status().message();
     decoder_ = std::move(*decoder);
     auto sink = make_line_sink(*engine_, statements_[1].plan.columns, false, false,
@@ -84,17 +84,19 @@ class QueryInstance {
     return output();
   }
   OperatorGraph& graph() { return *graph_; }
-  [[nodiscard]] const std::vector<kernel::Node>& nodes() const { return statements_[1].plan.nodes; }
-  [[nodiscard]] bool has(kernel::Node::Kind kind) const {
+  [[nodiscard]] const std::vector<kernel::PlanNode>& nodes() const {
+    return statements_[1].plan.nodes;
+  }
+  [[nodiscard]] bool has(kernel::PlanNode::Kind kind) const {
     const auto& nodes = this->nodes();
     return std::any_of(nodes.begin(), nodes.end(),
-                       [&](const kernel::Node& node) { return node.kind == kind; });
+                       [&](const kernel::PlanNode& node) { return node.kind == kind; });
   }
 
  private:
   std::unique_ptr<kernel::Engine> engine_;
   std::vector<kernel::Statement> statements_;
-  std::unique_ptr<Decoder> decoder_;
+  std::unique_ptr<RowDecoder> decoder_;
   std::unique_ptr<Sink> sink_;
   std::unique_ptr<OperatorGraph> graph_;
   std::string text_;

@@ -10,7 +10,7 @@ Result<std::unique_ptr<ReaderPool>> ReaderPool::start(size_t count, const Make& 
     ReaderThread& runner = *parts->runners_.emplace_back(std::make_unique<ReaderThread>());
     std::promise<Status> promise;
     made.push_back(promise.get_future());
-    runner.thread = std::thread([&runner, &make, share = ReaderShare{index, count},
+    runner.thread = std::thread([&runner, &make, share = ReaderAssignment{index, count},
                                  promise = std::move(promise)]() mutable {
       const auto part = make(share);
       promise.set_value(part.status());
@@ -43,19 +43,19 @@ ReaderPool::~ReaderPool() {
   }
 }
 
-Result<std::vector<PartialResult>> ReaderPool::collect(const CollectRequest& request) {
-  std::vector<std::future<Result<PartialResult>>> answers;
+Result<std::vector<ReaderOutput>> ReaderPool::collect(const CollectRequest& request) {
+  std::vector<std::future<Result<ReaderOutput>>> answers;
   for (const auto& runner : runners_) {
     const std::lock_guard lock(runner->mutex);
-    runner->answer = std::promise<Result<PartialResult>>();
+    runner->answer = std::promise<Result<ReaderOutput>>();
     answers.push_back(runner->answer.get_future());
     runner->order = &request;
     runner->wake.notify_one();
   }
-  std::vector<PartialResult> partials;
+  std::vector<ReaderOutput> partials;
   Status status;
   for (auto& answer : answers) {  // wait for all, even after a failure: they use `request`
-    Result<PartialResult> partial = answer.get();
+    Result<ReaderOutput> partial = answer.get();
     if (partial.ok()) {
       partials.push_back(std::move(*partial));
     } else if (status.ok()) {
@@ -73,7 +73,7 @@ void ReaderPool::run(ReaderThread& runner, ReaderTask& part) {
     const CollectRequest* request = nullptr;
     // Move the promise out of `runner` before fulfilling it. As soon as it is fulfilled, the next
     // collect() may overwrite runner.answer, possibly while set_value() is still running.
-    std::promise<Result<PartialResult>> answer;
+    std::promise<Result<ReaderOutput>> answer;
     {
       std::unique_lock lock(runner.mutex);
       if (!has_work || !failure.ok()) {
@@ -90,7 +90,7 @@ void ReaderPool::run(ReaderThread& runner, ReaderTask& part) {
     if (request != nullptr) {
       // Between calls of collect(), this thread runs work() and has no caller to report an error
       // to. Such an error is therefore returned by the next collect().
-      answer.set_value(failure.ok() ? part.collect(*request) : Result<PartialResult>(failure));
+      answer.set_value(failure.ok() ? part.collect(*request) : Result<ReaderOutput>(failure));
       has_work = true;
       continue;
     }

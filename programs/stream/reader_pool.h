@@ -41,18 +41,18 @@ struct CollectRequest {
   std::map<std::string, std::vector<std::string>> released;
 };
 
-// PartialResult: everything that a reader thread has accumulated since the last collect().
-struct PartialResult {
-  struct Table {
+// ReaderOutput: everything that a reader thread has accumulated since the last collect().
+struct ReaderOutput {
+  struct TableProgress {
     std::string position;
     kernel::Time reached = kernel::kBeginOfTime;
     bool is_idle = false;
     uint64_t rows = 0;
     uint64_t skipped = 0;
     uint64_t lag = 0;
-    std::vector<Partition> partitions;
+    std::vector<PartitionWatermark> partitions;
   };
-  std::map<std::string, Table> tables;  // the tables that this thread reads, by name
+  std::map<std::string, TableProgress> tables;  // the tables that this thread reads, by name
   // For each query, the state of its operators and the rows that its sink has buffered.
   std::vector<std::pair<std::string, std::string>> queries;
   // The rows processed and the time spent in each step of the job (see step_metrics.h).
@@ -64,27 +64,27 @@ class ReaderTask {
   virtual ~ReaderTask() = default;
   // Reads one batch. Returns false if there is nothing to do until the next collect().
   [[nodiscard]] virtual Result<bool> work() = 0;
-  [[nodiscard]] virtual Result<PartialResult> collect(const CollectRequest& request) = 0;
+  [[nodiscard]] virtual Result<ReaderOutput> collect(const CollectRequest& request) = 0;
 };
 
 class ReaderPool {
  public:
   // Creates the ReaderTask of one reader thread, and is called on that thread.
-  using Make = std::function<Result<std::unique_ptr<ReaderTask>>(const ReaderShare& share)>;
+  using Make = std::function<Result<std::unique_ptr<ReaderTask>>(const ReaderAssignment& share)>;
 
   // Starts `count` threads, and waits until each has created its part.
   [[nodiscard]] static Result<std::unique_ptr<ReaderPool>> start(size_t count, const Make& make);
   ~ReaderPool();
 
   // Collects the state of all reader threads. If any of them has failed, returns its error.
-  [[nodiscard]] Result<std::vector<PartialResult>> collect(const CollectRequest& request);
+  [[nodiscard]] Result<std::vector<ReaderOutput>> collect(const CollectRequest& request);
 
  private:
   struct ReaderThread {
     std::mutex mutex;
     std::condition_variable wake;
     const CollectRequest* order = nullptr;  // the pending request from collect(), if any
-    std::promise<Result<PartialResult>> answer;
+    std::promise<Result<ReaderOutput>> answer;
     bool is_stopping = false;
     std::thread thread;
   };

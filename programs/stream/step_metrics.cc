@@ -11,25 +11,25 @@ namespace {
 // because they are stored in the Raft log.
 constexpr auto kLoadInterval = std::chrono::seconds(1);
 
-bool begins_step(const kernel::Node& node) {
+bool begins_step(const kernel::PlanNode& node) {
   switch (node.kind) {
-    case kernel::Node::Kind::kMap: return node.text.starts_with("where ");
-    case kernel::Node::Kind::kTimed:
-    case kernel::Node::Kind::kUnique:
-    case kernel::Node::Kind::kExpand: return false;
+    case kernel::PlanNode::Kind::kMap: return node.text.starts_with("where ");
+    case kernel::PlanNode::Kind::kTimed:
+    case kernel::PlanNode::Kind::kUnique:
+    case kernel::PlanNode::Kind::kExpand: return false;
     default: return true;
   }
 }
 
-std::string step_name_of(const kernel::Node& node) {
+std::string step_name_of(const kernel::PlanNode& node) {
   return shortened(node.text.substr(0, node.text.find('\n')));
 }
 
 // Returns the display name of the Python function that `node` calls. Returns "" if `node` calls
 // none of the functions in `names`.
-std::string given_name(const kernel::Node& node, const StepMetrics::Names& names) {
+std::string given_name(const kernel::PlanNode& node, const StepMetrics::Names& names) {
   const bool may_call =
-      node.kind == kernel::Node::Kind::kMap || node.kind == kernel::Node::Kind::kLookup;
+      node.kind == kernel::PlanNode::Kind::kMap || node.kind == kernel::PlanNode::Kind::kLookup;
   for (const auto& [function, name] : names) {
     if (may_call && node.text.find(function + "(") != std::string::npos) {
       return shortened(name);
@@ -46,8 +46,8 @@ size_t StepMetrics::add_step(std::string name, std::vector<size_t> inputs) {
 }
 
 void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const Names& names) {
-  Query query;
-  for (const kernel::Node& node : plan.nodes) {
+  QuerySteps query;
+  for (const kernel::PlanNode& node : plan.nodes) {
     std::vector<size_t> inputs;
     for (const size_t input : node.inputs) {
       inputs.push_back(query.steps[input]);
@@ -66,13 +66,13 @@ void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const
     query.is_first.push_back(is_first && !is_view);
     if (!is_first) {
       query.steps.push_back(inputs.front());
-    } else if (node.kind == kernel::Node::Kind::kSource && source != sources_.end()) {
+    } else if (node.kind == kernel::PlanNode::Kind::kSource && source != sources_.end()) {
       query.steps.push_back(source->second);
     } else {
       query.steps.push_back(add_step(name.empty() ? step_name_of(node) : name, std::move(inputs)));
       steps_.back().is_named = !name.empty();
     }
-    if (node.kind == kernel::Node::Kind::kSource) {
+    if (node.kind == kernel::PlanNode::Kind::kSource) {
       sources_.emplace(node.table, query.steps.back());
     }
   }
@@ -135,14 +135,14 @@ std::vector<StepLoad> StepMetrics::take_load(Clock::time_point now) {
     load.name = steps_[step].name;
     load.inputs = steps_[step].inputs;
     uint64_t rows = 0;
-    KeyStats keys;
+    HotKeyCounter keys;
     for (const std::vector<OperatorStats>& thread : threads_) {
       rows += thread[step].rows;
       keys.add(thread[step].keys);
       load.busy.push_back(percent(std::chrono::duration<double>(thread[step].time) / passed));
     }
     load.rows_per_second = static_cast<uint64_t>(static_cast<double>(rows) / seconds);
-    KeyStats::HotKey hot = keys.hottest();
+    HotKeyCounter::HotKey hot = keys.hottest();
     load.hot_key = std::move(hot.key);
     load.hot_share = hot.share;
   }

@@ -57,7 +57,7 @@ class StepMetrics {
     std::vector<size_t> inputs;
     bool is_named = false;  // true if `name` is the display name of a Python function
   };
-  struct Query {
+  struct QuerySteps {
     std::vector<size_t> steps;  // for each plan node, the index of its step
     // A step that the user sees may consist of several plan nodes. This marks the first node of
     // each step, whose input rows give the step's input rate.
@@ -68,7 +68,7 @@ class StepMetrics {
   size_t add_step(std::string name, std::vector<size_t> inputs);
 
   std::vector<Step> steps_;
-  std::vector<Query> queries_;
+  std::vector<QuerySteps> queries_;
   std::map<std::string, size_t> sources_;
   std::map<std::string, size_t> results_;
   std::set<std::string> views_;

@@ -7,10 +7,10 @@ namespace quorate::stream {
 namespace {
 
 using namespace std::chrono_literals;
-using Kind = kernel::Node::Kind;
+using Kind = kernel::PlanNode::Kind;
 
-kernel::Node node(Kind kind, std::vector<size_t> inputs, const std::string& text) {
-  kernel::Node node;
+kernel::PlanNode node(Kind kind, std::vector<size_t> inputs, const std::string& text) {
+  kernel::PlanNode node;
   node.kind = kind;
   node.inputs = std::move(inputs);
   node.text = text;
@@ -74,10 +74,10 @@ TEST_F(StepsTest, rows_and_time_are_shown_by_step_and_thread) {
 }
 
 TEST_F(StepsTest, the_hottest_key_across_all_threads_is_shown) {
-  KeyStats first;
+  HotKeyCounter first;
   first.add("a", 30);
   first.add("b", 20);
-  KeyStats second;
+  HotKeyCounter second;
   second.add("b", 50);
   for (size_t thread = 0; thread < 2; ++thread) {
     std::vector<OperatorStats> work = steps_.begin_work();

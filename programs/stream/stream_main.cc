@@ -15,7 +15,7 @@
 #include "base/text.h"
 #include "cli/client/http_client.h"
 #include "programs/stream/job.h"
-#include "programs/stream/worker/cluster_tables.h"
+#include "programs/stream/worker/cluster_table_connector.h"
 #include "programs/stream/worker/flink_translate.h"
 #include "programs/stream/worker/run_job.h"
 #include "programs/stream/worker/worker.h"
@@ -87,7 +87,7 @@ void warn_of_silence(const Job& job) {
 void warn_of_cross_products(const Job& job) {
   for (const auto& statement : job.statements()) {
     if (std::ranges::any_of(statement.plan.nodes,
-                            &quorate::stream::kernel::Node::compares_all_pairs)) {
+                            &quorate::stream::kernel::PlanNode::compares_all_pairs)) {
       std::cerr << statement.place
                 << ": warning: a join of two streams has no equality, so it compares all pairs of "
                    "rows. Add a condition such as a.id = b.id, or a time interval\n";
@@ -242,15 +242,15 @@ int work(quorate::stream::WorkerOptions options) {
   return 0;
 }
 
-struct Command {
+struct SubcommandEntry {
   std::string_view name;
   int (*run)(Job& job);
 };
-constexpr Command kCommands[] = {
+constexpr SubcommandEntry kCommands[] = {
     {"run", run}, {"explain", explain}, {"validate", validate}, {"bench", bench}};
 
-int start(const Command& command, const Options& options) {
-  std::vector<quorate::stream::Script> scripts;
+int start(const SubcommandEntry& command, const Options& options) {
+  std::vector<quorate::stream::SqlScript> scripts;
   for (const std::string& path : options.scripts) {
     std::ifstream file(path);
     std::stringstream text;
@@ -264,14 +264,14 @@ int start(const Command& command, const Options& options) {
   const bool terminal =
       ::isatty(STDOUT_FILENO) == 1 && options.worker.checkpoints.empty() && options.parallel == 1;
   std::unique_ptr<quorate::Client> client;
-  std::unique_ptr<quorate::stream::ClusterTables> tables;
+  std::unique_ptr<quorate::stream::ClusterTableConnector> tables;
   if (!options.worker.nodes.empty()) {
     auto connected = quorate::stream::connect(options.worker);
     if (!connected.ok()) {
       return fail(connected.status());
     }
     client = std::move(*connected);
-    tables = std::make_unique<quorate::stream::ClusterTables>(*client, options.worker);
+    tables = std::make_unique<quorate::stream::ClusterTableConnector>(*client, options.worker);
   }
   const quorate::stream::ResourceLimits resources{
       .python = options.worker.python.empty() ? "python3" : options.worker.python,
@@ -308,7 +308,7 @@ int start(const Command& command, const Options& options) {
 // Validates scripts for `quorate stream submit`. `words` has the name and the size in bytes of each
 // script. The scripts themselves are read from standard input, one after another.
 int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
-  std::vector<quorate::stream::Script> scripts;
+  std::vector<quorate::stream::SqlScript> scripts;
   for (size_t i = 0; i + 1 < words.size(); i += 2) {
     uint64_t size = 0;
     if (!quorate::read_whole(words[i + 1], size)) {
@@ -379,7 +379,7 @@ int main(int count, char** words) {
     }
     return export_state(options);
   }
-  for (const Command& command : kCommands) {
+  for (const SubcommandEntry& command : kCommands) {
     if (!options.scripts.empty() && arguments[0] == command.name) {
       return start(command, options);
     }

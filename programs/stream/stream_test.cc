@@ -213,7 +213,7 @@ TEST(Windows, a_join_on_the_maximum_count_of_a_window_filters_out_other_rows_ear
     QueryInstance query(text);
     const auto& nodes = query.nodes();
     EXPECT_EQ(std::any_of(nodes.begin(), nodes.end(),
-                          [](const kernel::Node& node) { return node.largest.has_value(); }),
+                          [](const kernel::PlanNode& node) { return node.largest.has_value(); }),
               is_greatest)
         << text;
     for (int i = 0; i < 400; ++i) {
@@ -337,10 +337,10 @@ TEST(State, repeated_updates_and_checkpoints_keep_the_aggregation_state_bounded)
   const QueryInstance query("SELECT auction, count(*) FROM bid GROUP BY auction");
   const auto node = std::find_if(
       query.nodes().begin(), query.nodes().end(),
-      [](const kernel::Node& one) { return one.kind == kernel::Node::Kind::kAggregate; });
+      [](const kernel::PlanNode& one) { return one.kind == kernel::PlanNode::Kind::kAggregate; });
   ASSERT_NE(node, query.nodes().end());
-  kernel::GroupStates pane(node->aggregation, 0, true);
-  kernel::NumberRows numbers;
+  kernel::GroupByState pane(node->aggregation, 0, true);
+  kernel::SequenceBatchBuilder numbers;
   for (int barrier = 0; barrier < 8; ++barrier) {
     for (int first = 0; first < kManyGroups; first += 2000) {
       kernel::Batch batch = numbers.batch(first, 2000);
@@ -421,7 +421,7 @@ void expect_survives(const std::string& aggregates, bool in_groups) {
   const std::vector<std::string> end(lines.begin() + 1500, lines.end());
   const std::string query = "SELECT auction, " + aggregates + " FROM bid GROUP BY auction";
   QueryInstance whole(query);
-  EXPECT_EQ(whole.has(kernel::Node::Kind::kAggregate), in_groups);
+  EXPECT_EQ(whole.has(kernel::PlanNode::Kind::kAggregate), in_groups);
   whole.push(begin);
   whole.push(end);
   QueryInstance one(query);

@@ -14,7 +14,7 @@ namespace {
 
 // Returns the indexes of the columns that form the table's key. Returns an empty list if the key
 // does not consist of plain columns.
-std::vector<size_t> key_columns(const kernel::Table& table) {
+std::vector<size_t> key_columns(const kernel::ConnectorTable& table) {
   std::vector<std::string> names = table.key;
   const std::string key = option(table, "key");
   const std::string member = option(table, "member");
@@ -40,7 +40,7 @@ std::vector<size_t> key_columns(const kernel::Table& table) {
 // if a projection computes the column or filters rows.
 std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column, size_t& node) {
   std::optional<size_t> found = column;
-  for (node = plan.nodes.back().inputs[0]; plan.nodes[node].kind == kernel::Node::Kind::kMap;
+  for (node = plan.nodes.back().inputs[0]; plan.nodes[node].kind == kernel::PlanNode::Kind::kMap;
        node = plan.nodes[node].inputs[0]) {
     if (found) {
       found = plan.nodes[node].map->handed_on(*found);
@@ -50,7 +50,7 @@ std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column
 }
 
 Result<kernel::FilterProjectChain> compile_key(kernel::Engine& engine,
-                                               const kernel::Table& target) {
+                                               const kernel::ConnectorTable& target) {
   return engine.compile(target.columns,
                         "SELECT (" + key_expression(target) + ")::VARCHAR FROM edge");
 }
@@ -63,9 +63,9 @@ enum class EmitMode : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
 // Returns when the plan node `number` emits its rows, by following its inputs. The last row written
 // for a key wins, so this also makes the session and lookup nodes that it visits keep their rows in
 // order. Sets `has_union` if it visits a UNION ALL.
-EmitMode find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool& has_union) {
-  using enum kernel::Node::Kind;
-  kernel::Node& node = plan.nodes[number];
+EmitMode find_pace(kernel::Plan& plan, size_t number, const ViewPlanLookup& view, bool& has_union) {
+  using enum kernel::PlanNode::Kind;
+  kernel::PlanNode& node = plan.nodes[number];
   switch (node.kind) {
     case kSource: {
       kernel::Plan* const before = view(node.table);
@@ -105,7 +105,8 @@ EmitMode find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool
 
 }  // namespace
 
-Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
+Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& target,
+                       kernel::Plan& plan) {
   const auto fail = [&target](const std::string& text) {
     return Status(Code::kInvalidArgument, "table " + target.name + ": " + text);
   };
@@ -127,8 +128,8 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
   for (const size_t column : columns) {
     groups.insert(column_before_maps(plan, column, node).value_or(SIZE_MAX));
   }
-  kernel::Node& totals = plan.nodes[node];
-  if (!groups.empty() && totals.kind == kernel::Node::Kind::kTotals && !totals.is_one_group &&
+  kernel::PlanNode& totals = plan.nodes[node];
+  if (!groups.empty() && totals.kind == kernel::PlanNode::Kind::kTotals && !totals.is_one_group &&
       *groups.rbegin() < totals.keys.size()) {
     if (groups.size() < totals.keys.size()) {
       return fail(
@@ -151,8 +152,8 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
   return Status::success();
 }
 
-Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan,
-                          const FindView& view) {
+Status prepare_final_rows(kernel::Engine& engine, const kernel::ConnectorTable& target,
+                          kernel::Plan& plan, const ViewPlanLookup& view) {
   // A table without a key never replaces rows, so there is nothing to check. The option `key` of a
   // Kafka topic does not count as a key here, because it only chooses the partition.
   if (target.key.empty() && !has_named_rows(target)) {
@@ -173,8 +174,8 @@ Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, k
   }
   auto chain = compile_key(engine, target);
   RETURN_IF_ERROR(chain);
-  kernel::Node& node = plan.nodes.emplace_back();
-  node.kind = kernel::Node::Kind::kUnique;
+  kernel::PlanNode& node = plan.nodes.emplace_back();
+  node.kind = kernel::PlanNode::Kind::kUnique;
   node.is_ordered = has_union;
   node.text = "check of the key";
   node.inputs = {plan.nodes.size() - 2};

@@ -8,7 +8,7 @@
 
 #include "base/text.h"
 #include "programs/runner/plan/words.h"
-#include "programs/worker/live_output.h"
+#include "programs/worker/live_output_reader.h"
 #include "programs/worker/options.h"
 
 namespace quorate::worker {
@@ -21,10 +21,10 @@ constexpr size_t kListedMax = 20;
 
 // Parses an attempt ID of the form RUN-TASK-TOKEN, such as "3-17-4711". For invalid text, the task
 // number is 0. Real tasks are numbered from 1, so that result matches none of them.
-verbs::Attempt parse_attempt(std::string_view text) {
-  const Result<verbs::Attempt> attempt = verbs::Attempt::parse(text);
+verbs::AttemptId parse_attempt(std::string_view text) {
+  const Result<verbs::AttemptId> attempt = verbs::AttemptId::parse(text);
   if (!attempt.ok()) {
-    return verbs::Attempt();
+    return verbs::AttemptId();
   }
   return *attempt;
 }
@@ -40,7 +40,7 @@ void check_results(const std::map<uint64_t, const verbs::AuditEntry*>& proofs,
     if (result.attempt.empty()) {
       continue;  // the test did not run
     }
-    const verbs::Attempt attempt = parse_attempt(result.attempt);
+    const verbs::AttemptId attempt = parse_attempt(result.attempt);
     const auto proof = proofs.find(attempt.task.value());
     if (proof == proofs.end() || proof->second->token != attempt.token) {
       violations.push_back(result.test + ": the report uses the result of attempt " +
@@ -108,7 +108,7 @@ std::vector<std::string> check_audit(const verbs::AuditPage& audit,
   return violations;
 }
 
-Result<TestExit> show_output(const runner::HistoryStore& store, const TestOptions& options) {
+Result<TestExitCode> show_output(const runner::HistoryStore& store, const TestOptions& options) {
   if (options.words.empty() || options.words.size() > 2) {
     return Status(Code::kInvalidArgument, "'quorate test output' requires the name of a test");
   }
@@ -126,7 +126,7 @@ Result<TestExit> show_output(const runner::HistoryStore& store, const TestOption
     // pytest captures the output of its tests itself, so there is nothing more to fetch from the
     // worker. Print the output from the saved report.
     std::cout << found->output;
-    return TestExit::kPassed;
+    return TestExitCode::kPassed;
   }
   const Result<client::Options> cluster = cluster_of_run(options, *past);
   RETURN_IF_ERROR(cluster);
@@ -134,18 +134,19 @@ Result<TestExit> show_output(const runner::HistoryStore& store, const TestOption
   const Result<std::string> address =
       TaskClient(*cluster).address_of_output({.name = past->cluster_run, .pool = past->pool}, task);
   RETURN_IF_ERROR(address);
-  LiveOutput output(past->key, false, [](runner::Stream, std::string_view bytes) {
+  LiveOutputReader output(past->key, false, [](runner::StdStreamKind, std::string_view bytes) {
     std::cout.write(bytes.data(), static_cast<std::streamsize>(bytes.size()));
   });
-  if (address->empty() || output.read(*address, found->attempt) != LiveOutput::ReadStatus::kWhole) {
+  if (address->empty() ||
+      output.read(*address, found->attempt) != LiveOutputReader::ReadStatus::kWhole) {
     return Status(Code::kUnavailable,
                   "the worker is gone, or has removed the output; 'quorate test results --failed' "
                   "shows the beginning and the end of the output");
   }
-  return TestExit::kPassed;
+  return TestExitCode::kPassed;
 }
 
-Result<TestExit> show_audit(const runner::HistoryStore& store, const TestOptions& options) {
+Result<TestExitCode> show_audit(const runner::HistoryStore& store, const TestOptions& options) {
   std::string given;
   if (!options.words.empty()) {
     given = options.words.front();
@@ -173,7 +174,7 @@ Result<TestExit> show_audit(const runner::HistoryStore& store, const TestOptions
   const std::vector<std::string> violations = check_audit(*audit, past.results);
   if (violations.empty()) {
     print_proof(run.name, *audit, past.results);
-    return TestExit::kPassed;
+    return TestExitCode::kPassed;
   }
   std::cout << run.name << ": the audit found errors\n";
   for (size_t at = 0; at < std::min(violations.size(), kListedMax); ++at) {
@@ -182,7 +183,7 @@ Result<TestExit> show_audit(const runner::HistoryStore& store, const TestOptions
   if (violations.size() > kListedMax) {
     std::cout << "  and " << in_words(violations.size() - kListedMax) << " more\n";
   }
-  return TestExit::kFailed;
+  return TestExitCode::kFailed;
 }
 
 }  // namespace quorate::worker

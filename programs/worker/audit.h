@@ -13,12 +13,12 @@
 
 namespace quorate::worker {
 
-[[nodiscard]] Result<TestExit> show_audit(const runner::HistoryStore& store,
-                                          const TestOptions& options);
+[[nodiscard]] Result<TestExitCode> show_audit(const runner::HistoryStore& store,
+                                              const TestOptions& options);
 // Implements `quorate test output`, which fetches the complete output of a test from the worker
 // that ran it. The saved report has only the beginning and the end of that output.
-[[nodiscard]] Result<TestExit> show_output(const runner::HistoryStore& store,
-                                           const TestOptions& options);
+[[nodiscard]] Result<TestExitCode> show_output(const runner::HistoryStore& store,
+                                               const TestOptions& options);
 
 // Checks the cluster's audit records of a test run, and compares them with `results`, the report
 // that the client saved. `results` is empty if that report is not on this machine. Returns one line

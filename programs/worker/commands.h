@@ -6,18 +6,18 @@
 #include <string>
 #include <vector>
 
+#include "cli/command_context.h"
 #include "cli/completion.h"
-#include "cli/session.h"
 
 namespace quorate::cli {
 
-[[nodiscard]] ExitCode worker_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode worker_main(const std::vector<std::string>& words, ConsoleIo& io);
 // Returns the exit code of the remote command.
-[[nodiscard]] ExitCode exec_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode exec_main(const std::vector<std::string>& words, ConsoleIo& io);
 
-[[nodiscard]] std::span<const Flag> worker_flags();
-[[nodiscard]] std::span<const Flag> exec_flags();
-[[nodiscard]] std::span<const Flag> test_flags();
+[[nodiscard]] std::span<const FlagSpec> worker_flags();
+[[nodiscard]] std::span<const FlagSpec> exec_flags();
+[[nodiscard]] std::span<const FlagSpec> test_flags();
 [[nodiscard]] std::span<const Subcommand> test_subcommands();
 
 // `words` are the arguments after "test". Returns the exit code.

@@ -21,7 +21,7 @@
 #include "base/text.h"
 #include "programs/runner/process_pool.h"
 #include "programs/worker/commands.h"
-#include "programs/worker/live_output.h"
+#include "programs/worker/live_output_reader.h"
 #include "programs/worker/payload.h"
 #include "programs/worker/task_client.h"
 #include "programs/worker/terminal.h"
@@ -98,7 +98,7 @@ constexpr Duration kRenewCommand = Duration::seconds(60);
 // Timeout for the request that cancels the command.
 constexpr Duration kCancelCommandTimeout = Duration::seconds(1);
 
-constexpr cli::Flag kExecFlags[] = {
+constexpr cli::FlagSpec kExecFlags[] = {
     {"--needs", "NAME=N,...", "required resources, such as cpu=2,memory=4g,gpu=1"},
     {"--pool", "POOL", "the worker pool to run in (default: 'default')"},
     {"--labels", "NAME,...", "run only on a worker with all of these labels"},
@@ -197,13 +197,13 @@ class KeepAliveThread {
 // Submits the command and follows it until it ends. go() returns the exit code.
 class RemoteExecution {
  public:
-  RemoteExecution(cli::Session& session, const RemoteTask& remote)
+  RemoteExecution(cli::CommandContext& session, const RemoteTask& remote)
       : session_(session),
         remote_(remote),
         calls_(session.client_options()),
         watcher_(session.client_options(), remote.run),
-        live_(remote.key, true, [this](runner::Stream stream, std::string_view bytes) {
-          if (!write_all(stream == runner::Stream::kOutput ? STDOUT_FILENO : STDERR_FILENO,
+        live_(remote.key, true, [this](runner::StdStreamKind stream, std::string_view bytes) {
+          if (!write_all(stream == runner::StdStreamKind::kOutput ? STDOUT_FILENO : STDERR_FILENO,
                          bytes)) {
             watcher_.stop_for_broken_pipe();
           }
@@ -279,7 +279,7 @@ class RemoteExecution {
   }
 
  private:
-  using ReadStatus = LiveOutput::ReadStatus;
+  using ReadStatus = LiveOutputReader::ReadStatus;
 
   // Submits the command, and retries if the outcome is unknown. A retry cannot run the command
   // twice: it is always submitted as task 1 of the same run, so the cluster ignores a duplicate.
@@ -399,12 +399,12 @@ class RemoteExecution {
     return static_cast<int>(report.code);
   }
 
-  cli::Session& session_;
+  cli::CommandContext& session_;
   const RemoteTask& remote_;
   TaskClient calls_;
   const Instant began_ = ProcessPool::now();
   KeepAliveThread watcher_;
-  LiveOutput live_;
+  LiveOutputReader live_;
   TaskUpdate newest_;
   std::string address_;                      // address of the task's worker
   std::string attempt_;                      // the attempt whose output is being read
@@ -430,7 +430,7 @@ Result<RemoteTask> remote_of(const cli::Arguments& arguments) {
       std::filesystem::weakly_canonical(arguments.value("--dir").value_or(here), error).string();
   shared.environment = environment_to_send(arguments.value("--env").value_or("all"));
   shared.key = remote.key;
-  Payload payload;
+  TaskPayload payload;
   payload.command.words = arguments.words;
   payload.separates_errors = true;
   for (const std::string& word : payload.command.words) {
@@ -463,7 +463,7 @@ Result<RemoteTask> remote_of(const cli::Arguments& arguments) {
   return remote;
 }
 
-cli::ExitCode run_exec(cli::Session& session) {
+cli::ExitCode run_exec(cli::CommandContext& session) {
   const Result<RemoteTask> remote = remote_of(session.arguments());
   if (!remote.ok()) {
     (void)session.usage_error(remote.status().message());
@@ -478,9 +478,9 @@ cli::ExitCode run_exec(cli::Session& session) {
 
 namespace quorate::cli {
 
-std::span<const Flag> exec_flags() { return worker::kExecFlags; }
+std::span<const FlagSpec> exec_flags() { return worker::kExecFlags; }
 
-ExitCode exec_main(const std::vector<std::string>& words, Io& io) {
+ExitCode exec_main(const std::vector<std::string>& words, ConsoleIo& io) {
   static constexpr Command kCommand = {"exec",
                                        "[FLAGS] -- COMMAND...",
                                        "Run a command on some worker of a cluster.",

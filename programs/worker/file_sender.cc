@@ -23,9 +23,9 @@ Status ArtifactCollector::fetch(const PskStream& worker) {
   }
   const Result<std::string> list = worker.ask(request);
   RETURN_IF_ERROR(list);
-  const Result<Bundle> made = read_bundle(*list);
+  const Result<FileManifest> made = read_bundle(*list);
   RETURN_IF_ERROR(made);
-  for (const BundleFile& file : made->files) {
+  for (const ManifestFile& file : made->files) {
     // Accept only the requested paths: a worker must not be able to overwrite arbitrary files here.
     const auto is_match = [&](const std::string& glob) {
       return runner::matches_glob(glob, std::string_view(file.path).substr(folder_.size() + 1));
@@ -41,7 +41,7 @@ Status ArtifactCollector::fetch(const PskStream& worker) {
   return Status::success();
 }
 
-Status ArtifactCollector::fetch_file(const PskStream& worker, const BundleFile& file) {
+Status ArtifactCollector::fetch_file(const PskStream& worker, const ManifestFile& file) {
   namespace fs = std::filesystem;
   const fs::path given = file.path;
   fs::path path = given;
@@ -120,7 +120,7 @@ void FileSender::serve(const std::string& address, const std::string& attempt) {
   }
 }
 
-SessionResults FileSender::end_sessions() {
+PytestSessionResults FileSender::end_sessions() {
   std::set<std::string> addresses;
   {
     const std::lock_guard lock(mutex_);
@@ -135,7 +135,7 @@ SessionResults FileSender::end_sessions() {
       workers.push_back(std::move(*worker));
     }
   }
-  SessionResults ends;
+  PytestSessionResults ends;
   for (const PskStream& worker : workers) {
     Result<std::string> answer = worker.receive();
     for (int waits = 1; answer.status().code() == Code::kTimeout && waits < kWaitsForSessions;
@@ -208,7 +208,7 @@ void FileSender::serve_one(const std::string& address, const std::string& run) {
 FileSender::Files FileSender::files() {
   const std::lock_guard lock(listing_);
   if (!files_) {
-    files_ = std::make_shared<const Result<Bundle>>(list_());
+    files_ = std::make_shared<const Result<FileManifest>>(list_());
   }
   return files_;
 }
@@ -258,7 +258,7 @@ Status FileSender::send(const std::string& address, const std::string& run) {
 Status FileSender::send_contents(const PskStream& worker, const Files& files,
                                  std::set<std::string> missing) {
   std::string message(kContents);
-  for (const BundleFile& file : (*files)->files) {
+  for (const ManifestFile& file : (*files)->files) {
     if (missing.erase(file.digest) == 0) {
       continue;
     }

@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "programs/worker/bundle.h"
+#include "programs/worker/file_manifest.h"
 #include "programs/worker/psk_stream.h"
 
 namespace quorate::worker {
@@ -33,14 +33,14 @@ class ArtifactCollector {
   [[nodiscard]] size_t count() const { return digests_.size(); }
 
  private:
-  [[nodiscard]] Status fetch_file(const PskStream& worker, const BundleFile& file);
+  [[nodiscard]] Status fetch_file(const PskStream& worker, const ManifestFile& file);
 
   const std::string folder_;
   const std::vector<std::string> globs_;
   std::map<std::string, std::string> digests_;  // digests of the written files, by path
 };
 
-struct SessionResults {
+struct PytestSessionResults {
   // The log that each pytest process sends when it exits. The client passes it to
   // PytestController::add_log(), to verify the teardown of that process.
   std::vector<std::string> logs;
@@ -54,7 +54,7 @@ class FileSender {
   // `list` builds the file list. It is called when the first worker needs the files, and again
   // after a failed transfer. `key` is the secret key of the test run, with which the TLS
   // connections to the workers are authenticated.
-  FileSender(std::string key, std::function<Result<Bundle>()> list)
+  FileSender(std::string key, std::function<Result<FileManifest>()> list)
       : key_(std::move(key)), list_(std::move(list)) {}
   // Aborts all transfers in progress, so an unresponsive worker does not block the destructor.
   ~FileSender();
@@ -67,7 +67,7 @@ class FileSender {
   void serve(const std::string& address, const std::string& attempt);
   // Asks all workers to end the pytest processes that they keep for this run, which tears down the
   // pytest sessions. Returns the sessions' logs and teardown errors.
-  [[nodiscard]] SessionResults end_sessions();
+  [[nodiscard]] PytestSessionResults end_sessions();
   // Downloads files from every worker that received the project.
   void collect(ArtifactCollector& collector);
   // Returns the errors that occurred since the last call.
@@ -77,7 +77,7 @@ class FileSender {
   [[nodiscard]] Status refusal();
 
  private:
-  using Files = std::shared_ptr<const Result<Bundle>>;
+  using Files = std::shared_ptr<const Result<FileManifest>>;
 
   void serve_one(const std::string& address, const std::string& run);
   [[nodiscard]] Status send(const std::string& address, const std::string& run);
@@ -91,7 +91,7 @@ class FileSender {
   [[nodiscard]] bool ends_within(Duration time);
 
   const std::string key_;
-  const std::function<Result<Bundle>()> list_;
+  const std::function<Result<FileManifest>()> list_;
   SocketCanceller canceller_;
   std::mutex listing_;  // guards files_; held while the files are listed
   Files files_;

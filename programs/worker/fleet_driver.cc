@@ -37,7 +37,7 @@
 
 namespace quorate::worker {
 
-// The changes that RunFollower has seen since the last drain_updates().
+// The changes that RunProgressPoller has seen since the last drain_updates().
 struct FleetUpdates {
   std::vector<runner::TaskUpdate> tasks;
   std::optional<std::vector<runner::WorkerState>> workers;
@@ -50,16 +50,16 @@ struct FleetUpdates {
 
 // Polls the cluster for the progress of a run. It uses background threads, so that the display and
 // Ctrl-C never wait for the network.
-class RunFollower {
+class RunProgressPoller {
  public:
   // `wake` is an eventfd that is signalled when there are updates. `files` must outlive this
   // object.
-  RunFollower(const client::Options& options, NewRun run, std::string key, int wake,
-              FileSender& files)
+  RunProgressPoller(const client::Options& options, NewRun run, std::string key, int wake,
+                    FileSender& files)
       : options_(options), run_(std::move(run)), key_(std::move(key)), wake_(wake), files_(files) {}
-  ~RunFollower();
-  RunFollower(const RunFollower&) = delete;
-  RunFollower& operator=(const RunFollower&) = delete;
+  ~RunProgressPoller();
+  RunProgressPoller(const RunProgressPoller&) = delete;
+  RunProgressPoller& operator=(const RunProgressPoller&) = delete;
 
   // Starts the threads once the run exists in the cluster. Further calls do nothing.
   void begin();
@@ -114,17 +114,17 @@ constexpr Duration kForText = Duration::seconds(5);
 std::string fetch_text(const std::string& address, const std::string& run, const std::string& key,
                        std::string_view name) {
   const Result<PskStream> worker = PskStream::connect(address, run, key, kForText);
-  const Result<std::string> said =
+  const Result<std::string> response_text =
       worker.ok() ? worker->ask("text " + std::string(name)) : Result<std::string>(worker.status());
-  if (said.ok() && said->starts_with(kPieceMark)) {
-    return said->substr(kPieceMark.size());
+  if (response_text.ok() && response_text->starts_with(kPieceMark)) {
+    return response_text->substr(kPieceMark.size());
   }
   return "";
 }
 
 }  // namespace
 
-void RunFollower::begin() {
+void RunProgressPoller::begin() {
   if (!threads_.empty()) {
     return;
   }
@@ -132,7 +132,7 @@ void RunFollower::begin() {
   threads_.emplace_back([this] { follow_workers(); });
 }
 
-RunFollower::~RunFollower() {
+RunProgressPoller::~RunProgressPoller() {
   {
     const std::lock_guard lock(mutex_);
     ends_ = true;
@@ -143,17 +143,17 @@ RunFollower::~RunFollower() {
   }
 }
 
-void RunFollower::expect_many_results(runner::TaskPosition task) {
+void RunProgressPoller::expect_many_results(runner::TaskPosition task) {
   const std::lock_guard lock(mutex_);
   with_many_results_.insert(task);
 }
 
-FleetUpdates RunFollower::drain_updates() {
+FleetUpdates RunProgressPoller::drain_updates() {
   const std::lock_guard lock(mutex_);
   return std::exchange(updates_, {});
 }
 
-void RunFollower::add(std::vector<TaskUpdate> tasks, bool has_ended) {
+void RunProgressPoller::add(std::vector<TaskUpdate> tasks, bool has_ended) {
   const std::lock_guard lock(mutex_);
   std::move(tasks.begin(), tasks.end(), std::back_inserter(updates_.tasks));
   updates_.has_ended = updates_.has_ended || has_ended;
@@ -161,7 +161,7 @@ void RunFollower::add(std::vector<TaskUpdate> tasks, bool has_ended) {
   (void)!write(wake_, &one, sizeof(one));
 }
 
-void RunFollower::fail(const Status& status) {
+void RunProgressPoller::fail(const Status& status) {
   {
     const std::lock_guard lock(mutex_);
     updates_.failure = status;
@@ -169,12 +169,12 @@ void RunFollower::fail(const Status& status) {
   add({}, false);
 }
 
-bool RunFollower::has_ended() {
+bool RunProgressPoller::has_ended() {
   const std::lock_guard lock(mutex_);
   return ends_;
 }
 
-void RunFollower::follow_tasks() {
+void RunProgressPoller::follow_tasks() {
   TaskClient calls(options_, [this] { return has_ended(); });
   const Instant began = ProcessPool::now();
   Instant heard_at = began;
@@ -206,7 +206,8 @@ void RunFollower::follow_tasks() {
 
 // The cluster's events do not include a task's output. This function adds it to `update` where it
 // is needed: for failed or flaky tasks, and for tasks whose output encodes several test results.
-void RunFollower::complete(TaskClient& calls, TaskUpdate& update, const std::string& address) {
+void RunProgressPoller::complete(TaskClient& calls, TaskUpdate& update,
+                                 const std::string& address) {
   if (update.state != TaskUpdate::State::kEnded || !update.report) {
     return;
   }
@@ -235,7 +236,7 @@ void RunFollower::complete(TaskClient& calls, TaskUpdate& update, const std::str
   }
 }
 
-void RunFollower::poll_workers(TaskClient& calls) {
+void RunProgressPoller::poll_workers(TaskClient& calls) {
   const std::lock_guard polling(poll_mutex_);
   Result<std::vector<runner::WorkerState>> workers = calls.workers(run_.pool);
   const auto run = calls.info(run_);
@@ -273,7 +274,7 @@ void RunFollower::poll_workers(TaskClient& calls) {
   add({}, false);
 }
 
-void RunFollower::follow_workers() {
+void RunProgressPoller::follow_workers() {
   client::Options options = options_;
   options.timeout = Duration::seconds(5);
   TaskClient calls(options, [this] { return has_ended(); });
@@ -297,7 +298,7 @@ void RunFollower::follow_workers() {
 namespace {
 
 namespace fs = std::filesystem;
-using runner::Event;
+using runner::ProcessEvent;
 using runner::ProcessPool;
 
 constexpr size_t kTasksPerCall = 1'000;
@@ -340,20 +341,20 @@ class FleetDriver {
         display_(tracker, terminal, began_),
         wake_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
         machine_(machine_options(),
-                 [this](const Event& event) {
+                 [this](const ProcessEvent& event) {
                    if (lister_) {
                      lister_->handle_event(event);
                    }
                  }),
-        calls_(with_retry_warning(client_), runner::Signals::has_any) {}
+        calls_(with_retry_warning(client_), runner::SignalDescriptors::has_any) {}
 
-  FleetRun go() {
+  FleetRunResult go() {
     if (options_.pytest) {
       controller_.emplace(
           PytestController::Options{*options_.pytest, machine_options().pytest, true,
                                     options_.test.divides, deadline_, options_.test.is_plain},
           signals_, display_);
-      if (const std::optional<TestExit> exit = controller_->open()) {
+      if (const std::optional<TestExitCode> exit = controller_->open()) {
         return {{*exit, began_, ProcessPool::now() - began_}, "", key_};
       }
     }
@@ -372,10 +373,10 @@ class FleetDriver {
     end_workers();
     end_lister();
     const Instant end = ProcessPool::now();
-    if (exit_ != TestExit::kUsage && exit_ != TestExit::kInfrastructure) {
+    if (exit_ != TestExitCode::kUsage && exit_ != TestExitCode::kInfrastructure) {
       display_.close(end);
     }
-    const bool has_ended = exit_ == TestExit::kPassed;
+    const bool has_ended = exit_ == TestExitCode::kPassed;
     return {{has_ended ? exit_of(tracker_) : exit_, began_, end - began_, has_ended},
             next_position_ == 1 ? "" : run_.name,
             key_};
@@ -418,10 +419,10 @@ class FleetDriver {
     run_.failures_max = options_.test.failures_max;
     run_.time_limit = kAbsenceMax;
     run_.keep = kKeep;
-    follower_ = std::make_unique<RunFollower>(client_, run_, key_, wake_.get(), files_);
+    follower_ = std::make_unique<RunProgressPoller>(client_, run_, key_, wake_.get(), files_);
   }
 
-  [[nodiscard]] Result<Bundle> list_files() const {
+  [[nodiscard]] Result<FileManifest> list_files() const {
     const TestOptions& test = options_.test;
     const Project& project = options_.project;
     std::vector<std::string> more = test.tool == "gtest" ? test.words : std::vector<std::string>();
@@ -439,7 +440,7 @@ class FleetDriver {
     parts.left_out = project.setup.keeps;
     parts.setup_folder = project.setup.folder;
     parts.ignored = project.ignored;
-    if (const runner::Adapter* const adapter = runner::find_adapter(test.tool)) {
+    if (const runner::ToolAdapter* const adapter = runner::find_adapter(test.tool)) {
       if (options_.found != nullptr) {
         parts.test_files = options_.found->files;
       }
@@ -453,7 +454,7 @@ class FleetDriver {
   // Waits until the pool has a worker, because the plan depends on the workers' CPU counts. Returns
   // false if the run cannot start.
   bool wait_for_workers() {
-    for (bool has_said = false; exit_ == TestExit::kPassed;) {
+    for (bool has_said = false; exit_ == TestExitCode::kPassed;) {
       Result<std::vector<runner::WorkerState>> workers = calls_.workers(run_.pool);
       if (!workers.ok()) {
         fail(workers.status());
@@ -487,7 +488,7 @@ class FleetDriver {
         submit(chosen_tests());
         has_submitted_all_ = true;
       } else {
-        runner::Command command = *options_.pytest;
+        runner::LaunchSpec command = *options_.pytest;
         command.environment.push_back(controller_->variable());
         lister_ = std::make_unique<PytestLister>(machine_, command, options_.test, options_.store);
         return;
@@ -560,7 +561,7 @@ class FleetDriver {
   }
 
   void send(std::vector<NewTask> batch, bool is_last) {
-    if (exit_ != TestExit::kPassed) {
+    if (exit_ != TestExitCode::kPassed) {
       return;  // an earlier batch failed, or the run was cancelled
     }
     if (batch.empty() && next_position_ == 1) {
@@ -604,7 +605,7 @@ class FleetDriver {
   // ---- the loop ---------------------------------------------------------------------------------
 
   [[nodiscard]] bool is_over() const {
-    return has_ended_ || exit_ == TestExit::kUsage || exit_ == TestExit::kInfrastructure ||
+    return has_ended_ || exit_ == TestExitCode::kUsage || exit_ == TestExitCode::kInfrastructure ||
            ProcessPool::now() >= give_up_at_;
   }
 
@@ -616,12 +617,12 @@ class FleetDriver {
       while (!is_over() && (!has_submitted_all_ || tracker_.has_open_tasks())) {
         step();
       }
-      if (exit_ != TestExit::kPassed) {
+      if (exit_ != TestExitCode::kPassed) {
         return;
       }
       end_sessions();
       std::vector<std::string> tests;
-      if (exit_of(tracker_) == TestExit::kPassed) {
+      if (exit_of(tracker_) == TestExitCode::kPassed) {
         tests = controller_->find_unconfirmed(tracker_.ledger());
       }
       if (!tests.empty() && repetitions == runner::kRepetitionsMax) {
@@ -654,13 +655,13 @@ class FleetDriver {
       text += problem + "\n";
     }
     text += updates.unfit;
-    if (const Status refusal = files_.refusal(); !refusal.ok() && exit_ == TestExit::kPassed) {
-      cancel("the files cannot be sent", TestExit::kInfrastructure);
+    if (const Status refusal = files_.refusal(); !refusal.ok() && exit_ == TestExitCode::kPassed) {
+      cancel("the files cannot be sent", TestExitCode::kInfrastructure);
       text += "Cannot send all files, so the workers might miss tests: " + refusal.message() +
               ". To run the tests here: --local\n";
     }
-    if (updates.has_no_worker && !has_ended_ && exit_ == TestExit::kPassed) {
-      cancel("no worker can run the tests", TestExit::kInfrastructure);
+    if (updates.has_no_worker && !has_ended_ && exit_ == TestExitCode::kPassed) {
+      cancel("no worker can run the tests", TestExitCode::kInfrastructure);
       text += "No worker in the pool can run these tests. To run them here: --local\n";
     }
     if (updates.workers) {
@@ -680,24 +681,24 @@ class FleetDriver {
     if (now >= deadline_) {
       display_.print("The run has reached its time limit.\n");
       deadline_ = Instant::never();
-      cancel("deadline", TestExit::kDeadline);
+      cancel("deadline", TestExitCode::kDeadline);
     }
   }
 
   void take_signals() {
     for (const int number : signals_.drain()) {
-      if (exit_ == TestExit::kInterrupted) {
+      if (exit_ == TestExitCode::kInterrupted) {
         give_up_at_ = ProcessPool::now();  // a second signal exits without waiting
         continue;
       }
       const size_t running = tracker_.running().size();
       display_.print("Stopping " + runner::in_words(running, "test") +
                      (number == SIGINT ? ". Press Ctrl-C again to exit immediately.\n" : ".\n"));
-      cancel("interrupted", TestExit::kInterrupted);
+      cancel("interrupted", TestExitCode::kInterrupted);
     }
   }
 
-  void cancel(const std::string& reason, TestExit why) {
+  void cancel(const std::string& reason, TestExitCode why) {
     exit_ = why;
     const bool is_cancelled = may_exist_ && cancel_in_cluster(reason);
     // Do not wait for results if the cluster is unreachable or has not accepted any task.
@@ -708,8 +709,9 @@ class FleetDriver {
   bool cancel_in_cluster(const std::string& reason) {
     client::Options options = client_;
     options.timeout = kCancelTimeout;
-    const Status status = TaskClient(options, runner::Signals::has_any).cancel(run_, reason);
-    if (!status.ok() && status.code() != Code::kNotFound && !runner::Signals::has_any()) {
+    const Status status =
+        TaskClient(options, runner::SignalDescriptors::has_any).cancel(run_, reason);
+    if (!status.ok() && status.code() != Code::kNotFound && !runner::SignalDescriptors::has_any()) {
       display_.print("The cluster does not respond. It will cancel the run itself within " +
                      std::to_string(kAbsenceMax.millis() / 60'000) + " minutes.\n");
     }
@@ -718,24 +720,25 @@ class FleetDriver {
 
   // A call that was aborted by a signal is treated as an interrupt, not as an error.
   void fail(const Status& status) {
-    if (runner::Signals::has_any()) {
+    if (runner::SignalDescriptors::has_any()) {
       take_signals();
       return;
     }
     display_.print("quorate: " + status.message() + "\n");
-    exit_ = TestExit::kInfrastructure;
+    exit_ = TestExitCode::kInfrastructure;
     if (may_exist_) {
       (void)cancel_in_cluster("the client has failed");
     }
   }
 
-  void fail_lister(const Event& event) {
+  void fail_lister(const ProcessEvent& event) {
     constexpr int kWrongUsage = 4;
     if (!runner::find_plain_run(options_.folder)) {
       display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
                      describe(event.ending) + " while it collected the tests\n");
     }
-    exit_ = event.ending.exit_code == kWrongUsage ? TestExit::kUsage : TestExit::kInfrastructure;
+    exit_ = event.ending.exit_code == kWrongUsage ? TestExitCode::kUsage
+                                                  : TestExitCode::kInfrastructure;
     if (next_position_ > 1) {
       (void)cancel_in_cluster("the tests could not be listed");
     }
@@ -757,7 +760,7 @@ class FleetDriver {
   // after the last test.
   void end_sessions() {
     size_t number = 0;
-    const SessionResults ends = files_.end_sessions();
+    const PytestSessionResults ends = files_.end_sessions();
     for (const std::string& error : ends.errors) {
       runner::AttemptReport report;
       report.outcome = runner::Outcome::kFailed;
@@ -773,7 +776,7 @@ class FleetDriver {
   // Performs the last steps that involve the workers: prints any new errors from workers that could
   // not run the tests, and downloads the files requested with --collect.
   void end_workers() {
-    if (exit_ != TestExit::kPassed || next_position_ == 1) {
+    if (exit_ != TestExitCode::kPassed || next_position_ == 1) {
       return;
     }
     follower_->poll_workers(calls_);
@@ -791,7 +794,7 @@ class FleetDriver {
   }
 
   void close_pytest() {
-    if (!options_.pytest || exit_ != TestExit::kPassed) {
+    if (!options_.pytest || exit_ != TestExitCode::kPassed) {
       return;
     }
     exit_ = controller_->close(tracker_.ledger()).value_or(exit_);
@@ -803,7 +806,7 @@ class FleetDriver {
 
   void end_lister() {
     machine_.quit();
-    const bool is_finished = exit_ == TestExit::kPassed;
+    const bool is_finished = exit_ == TestExitCode::kPassed;
     for (const Instant until = ProcessPool::now() + (is_finished ? kForCancel : Duration());
          !machine_.is_idle();) {
       if (ProcessPool::now() >= until) {
@@ -821,7 +824,7 @@ class FleetDriver {
   const Instant began_;
   ProgressDisplay display_;
   // Declared before the members that start threads, so that those threads inherit its signal mask.
-  runner::Signals signals_;
+  runner::SignalDescriptors signals_;
   const runner::Descriptor wake_;
   std::optional<PytestController> controller_;
   std::unique_ptr<PytestLister> lister_;
@@ -832,7 +835,7 @@ class FleetDriver {
   // The submitted pytest tasks, kept in case their tests must be repeated.
   std::vector<FleetTask> files_of_pytest_;
   FileSender files_{key_, [this] { return list_files(); }};
-  std::unique_ptr<RunFollower> follower_;
+  std::unique_ptr<RunProgressPoller> follower_;
   uint64_t next_position_ = 1;
   bool may_exist_ = false;  // the run may exist in the cluster
   uint32_t cpu_max_ = 1;
@@ -840,7 +843,7 @@ class FleetDriver {
   Instant deadline_ =
       options_.test.deadline == Duration() ? Instant::never() : began_ + options_.test.deadline;
   Instant give_up_at_ = Instant::never();
-  TestExit exit_ = TestExit::kPassed;
+  TestExitCode exit_ = TestExitCode::kPassed;
   bool has_files_ = false;
   bool has_submitted_all_ = false;
   bool has_ended_ = false;
@@ -848,8 +851,8 @@ class FleetDriver {
 
 }  // namespace
 
-FleetRun drive_fleet(runner::RemoteRunTracker& tracker, Terminal& terminal,
-                     const FleetOptions& options) {
+FleetRunResult drive_fleet(runner::RemoteRunTracker& tracker, Terminal& terminal,
+                           const FleetOptions& options) {
   return FleetDriver(tracker, terminal, options).go();
 }
 

@@ -28,19 +28,19 @@ struct FleetOptions {
   // Exactly one of the next two fields is set: `found` is the list of tests to run, and `pytest` is
   // the command with which pytest discovers the tests itself.
   const runner::DiscoveredTests* found = nullptr;
-  std::optional<runner::Command> pytest = {};
+  std::optional<runner::LaunchSpec> pytest = {};
   Project project = {};
   // The directory of pytest's configuration, if all tests run in a single pytest process.
   std::string pytest_root = {};
 };
 
-struct FleetRun {
+struct FleetRunResult {
   DriverResult driven;
   std::string name;  // name of the run in the cluster; empty if it did not start
   std::string key;   // secret key for fetching test output from workers
 };
 
-[[nodiscard]] FleetRun drive_fleet(runner::RemoteRunTracker& tracker, Terminal& terminal,
-                                   const FleetOptions& options);
+[[nodiscard]] FleetRunResult drive_fleet(runner::RemoteRunTracker& tracker, Terminal& terminal,
+                                         const FleetOptions& options);
 
 }  // namespace quorate::worker

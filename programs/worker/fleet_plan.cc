@@ -5,15 +5,15 @@
 #include <map>
 #include <set>
 
-#include "programs/runner/plan/schedule.h"
+#include "programs/runner/plan/test_scheduler.h"
 #include "programs/worker/payload.h"
 
 namespace quorate::worker {
 namespace {
 
 using runner::DiscoveredTests;
-using runner::Test;
 using runner::TestId;
+using runner::TestSpec;
 
 // The maximum length that the cluster accepts for a lock name or a family name. A family is a set
 // of tasks that can share a process, such as the tests of one GoogleTest program.
@@ -27,8 +27,8 @@ std::string short_name(const std::string& name) {
 }
 
 // Groups the tests that share fixtures, directly or transitively. Each group becomes one task.
-std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<Test>& tests) {
-  const std::vector<TestId> firsts = runner::firsts_of_groups(tests, &Test::cleans_up);
+std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<TestSpec>& tests) {
+  const std::vector<TestId> firsts = runner::firsts_of_groups(tests, &TestSpec::cleans_up);
   std::map<TestId, std::vector<TestId>> groups;
   for (TestId id = 0; id < tests.size(); ++id) {
     groups[firsts[id]].push_back(id);
@@ -40,9 +40,9 @@ std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<Test>& test
   return all;
 }
 
-class Planner {
+class FleetPlanner {
  public:
-  Planner(const DiscoveredTests& found, const TestOptions& options, uint32_t cpu_max)
+  FleetPlanner(const DiscoveredTests& found, const TestOptions& options, uint32_t cpu_max)
       : found_(found),
         options_(options),
         cpu_max_(std::max(cpu_max, 1U)),
@@ -61,7 +61,7 @@ class Planner {
     // that task in the plan, or zero if the group has no task (yet).
     std::vector<runner::TaskPosition> positions(groups_.size());
     for (const size_t group : in_order()) {
-      const Test& first = found_.tests[groups_[group].front()];
+      const TestSpec& first = found_.tests[groups_[group].front()];
       const bool is_single = groups_[group].size() == 1;
       if (is_single && !first.refusal.empty()) {
         runner::AttemptReport report;
@@ -130,7 +130,7 @@ class Planner {
     return order;
   }
 
-  void add_needs(const Test& test, NewTask& task) const {
+  void add_needs(const TestSpec& test, NewTask& task) const {
     task.cpu = std::max<uint64_t>(task.cpu, std::min(test.slots, cpu_max_));
     task.is_alone = task.is_alone || test.is_serial;
     for (const std::string& lock : test.locks) {
@@ -139,9 +139,9 @@ class Planner {
         task.locks.push_back(name);
       }
     }
-    Slots slots;
-    for (const runner::ResourceGroup& group : resources_of(test)) {
-      for (const runner::Requirement& each : group) {
+    NamedResourceCounts slots;
+    for (const runner::RequirementGroup& group : resources_of(test)) {
+      for (const runner::ResourceRequirement& each : group) {
         slots[each.type] += each.slots;
       }
     }
@@ -151,15 +151,15 @@ class Planner {
   }
 
   // Without a resource file, RESOURCE_GROUPS is ignored, as in CTest.
-  [[nodiscard]] std::vector<runner::ResourceGroup> resources_of(const Test& test) const {
+  [[nodiscard]] std::vector<runner::RequirementGroup> resources_of(const TestSpec& test) const {
     if (found_.resources.known()) {
       return test.groups;
     }
     return {};
   }
 
-  [[nodiscard]] FleetTask suite(const Test& test) const {
-    Payload payload;
+  [[nodiscard]] FleetTask suite(const TestSpec& test) const {
+    TaskPayload payload;
     payload.command = test.command;
     payload.retries = options_.retries;
     FleetTask task;
@@ -174,11 +174,11 @@ class Planner {
     return task;
   }
 
-  [[nodiscard]] FleetTask single(const Test& test) const {
+  [[nodiscard]] FleetTask single(const TestSpec& test) const {
     if (!test.command.adapter.empty()) {
       return suite(test);
     }
-    Payload payload;
+    TaskPayload payload;
     payload.command = test.command;
     payload.command.time_limit = {};
     payload.resources = resources_of(test);
@@ -204,7 +204,7 @@ class Planner {
   // largest worker's CPUs, which leaves room for other tasks.
   [[nodiscard]] FleetTask together(const std::vector<TestId>& ids) const {
     FleetTask task;
-    Payload payload;
+    TaskPayload payload;
     std::map<TestId, TestId> numbers;
     for (const TestId id : ids) {
       numbers.emplace(id, static_cast<TestId>(numbers.size()));
@@ -212,10 +212,10 @@ class Planner {
     Duration expected;
     task.task.cpu = std::min<uint64_t>((cpu_max_ + 1) / 2, ids.size());
     for (const TestId id : ids) {
-      Test test = found_.tests[id];
+      TestSpec test = found_.tests[id];
       add_needs(test, task.task);
       expected = expected + test.expected;
-      const std::vector<runner::ResourceGroup> resources = resources_of(test);
+      const std::vector<runner::RequirementGroup> resources = resources_of(test);
       payload.resources = std::max(payload.resources, resources, [](const auto& a, const auto& b) {
         return a.size() < b.size();
       });
@@ -252,7 +252,7 @@ class Planner {
 }  // namespace
 
 FleetPlan plan_tasks(const DiscoveredTests& found, const TestOptions& options, uint32_t cpu_max) {
-  return Planner(found, options, cpu_max).plan();
+  return FleetPlanner(found, options, cpu_max).plan();
 }
 
 std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<std::string>& tests,
@@ -261,7 +261,7 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
   std::vector<FleetTask> all;
   for (size_t at = 0; at < tests.size(); ++at) {
     FleetTask& task = all.emplace_back(plan_pytest_file(file, options, false));
-    Payload payload;
+    TaskPayload payload;
     payload.file = file;
     payload.test = tests[at];
     payload.is_listed = !options.only;
@@ -279,7 +279,7 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
 }
 
 FleetTask plan_pytest_file(const std::string& file, const TestOptions& options, bool is_listed) {
-  Payload payload;
+  TaskPayload payload;
   payload.file = file;
   payload.is_listed = is_listed;
   payload.retries = options.retries;

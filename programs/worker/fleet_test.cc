@@ -9,8 +9,8 @@
 namespace quorate::worker {
 namespace {
 
-runner::Test test_of(const std::string& name) {
-  runner::Test test;
+runner::TestSpec test_of(const std::string& name) {
+  runner::TestSpec test;
   test.name = name;
   test.command.words = {name};
   return test;
@@ -55,7 +55,7 @@ TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
   EXPECT_TRUE(group.has_many_results);
   EXPECT_EQ(group.task.locks, std::vector<std::string>{"db"});
   EXPECT_EQ(group.task.retries, std::optional<uint64_t>(0)) << "the worker repeats single tests";
-  const Result<Payload> payload = read_payload(group.task.payload);
+  const Result<TaskPayload> payload = read_payload(group.task.payload);
   ASSERT_TRUE(payload.ok());
   EXPECT_EQ(payload->retries, 2U);
   EXPECT_EQ(payload->group[2].after, std::vector<runner::TestId>{1});

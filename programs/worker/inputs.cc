@@ -237,13 +237,13 @@ UploadedInputs::LookupResult UploadedInputs::find(const std::string& run, const 
   const std::lock_guard lock(mutex_);
   const Instant now = ProcessPool::now();
   const auto [place, is_new] = runs_.try_emplace(run);
-  Run& found = place->second;
+  RunInputs& found = place->second;
   // Run numbers are unique only within a cluster. If the secret key differs, the stored files
   // belong to another cluster's run with the same number, so discard them.
   if (!is_new && found.key != key) {
     std::error_code error;
     fs::remove_all(tree_of(run), error);
-    found = Run();
+    found = RunInputs();
   }
   if (found.key != key) {
     found.key = key;
@@ -319,24 +319,24 @@ bool UploadedInputs::is_wanted(const std::string& run) {
   return found->second.state == State::kMissing;
 }
 
-Result<Bundle> UploadedInputs::find_made(const std::string& run, const std::string& folder,
-                                         const std::vector<std::string>& globs) const {
+Result<FileManifest> UploadedInputs::find_made(const std::string& run, const std::string& folder,
+                                               const std::vector<std::string>& globs) const {
   std::unique_lock lock(mutex_);
   const auto found = runs_.find(run);
   if (found == runs_.end() || !found->second.sent) {
     return wrong("the worker no longer has the files of the run");
   }
   const std::string own = own_path(found->second.places, folder);
-  const std::shared_ptr<const Bundle> sent = found->second.sent;
+  const std::shared_ptr<const FileManifest> sent = found->second.sent;
   lock.unlock();
   std::map<std::string, std::string> known;
-  for (const BundleFile& file : sent->files) {
+  for (const ManifestFile& file : sent->files) {
     known.emplace(file.path, file.digest);
   }
-  Bundle made = {{folder}, {}};
+  FileManifest made = {{folder}, {}};
   for (const std::string& glob : globs) {
     for (const std::string& name : runner::expand_glob(own, glob)) {
-      BundleFile file = describe(own + "/" + name);
+      ManifestFile file = describe(own + "/" + name);
       file.path = folder + "/" + name;
       if (!file.digest.empty() && std::exchange(known[file.path], file.digest) != file.digest) {
         made.files.push_back(std::move(file));
@@ -379,7 +379,7 @@ bool UploadedInputs::note_upload_activity(const std::string& name) {
 
 Result<std::vector<std::string>> UploadedInputs::take_list(const std::string& name,
                                                            std::string_view text) {
-  Result<Bundle> bundle = read_bundle(text);
+  Result<FileManifest> bundle = read_bundle(text);
   RETURN_IF_ERROR(bundle);
   const std::lock_guard lock(receiving_);
   std::erase_if(uploads_, [this](const auto& each) { return key_of(each.first).empty(); });
@@ -388,7 +388,7 @@ Result<std::vector<std::string>> UploadedInputs::take_list(const std::string& na
   }
   Upload& upload = uploads_[name];
   upload = {std::move(*bundle), {}};
-  for (const BundleFile& file : upload.bundle.files) {
+  for (const ManifestFile& file : upload.bundle.files) {
     if (!file.link.empty()) {
       continue;
     }
@@ -462,7 +462,7 @@ Status UploadedInputs::store_piece(const std::string& name, const FileChunk& chu
 // client then uploads it again. After kChangesMax mismatches the upload fails for good, so that
 // tasks do not wait forever for a file that keeps changing.
 Status UploadedInputs::refuse_changed(const std::string& name, std::string_view digest) {
-  const std::vector<BundleFile>& files = uploads_[name].bundle.files;
+  const std::vector<ManifestFile>& files = uploads_[name].bundle.files;
   const auto file = std::find_if(files.begin(), files.end(),
                                  [&](const auto& each) { return each.digest == digest; });
   const Status changed =
@@ -482,7 +482,7 @@ Status UploadedInputs::refuse_changed(const std::string& name, std::string_view 
 // Copies the run's files from the cache into its own directory tree, and creates the mount
 // namespace in which they appear at the client's paths.
 // REQUIRES: receiving_ is held, and all contents are in the cache.
-void UploadedInputs::finish(const std::string& name, const Bundle& bundle) {
+void UploadedInputs::finish(const std::string& name, const FileManifest& bundle) {
   const Status copied = copy_files(name, bundle);
   std::vector<MountPoint> places;
   for (size_t at = 0; at < bundle.roots.size(); ++at) {
@@ -495,14 +495,14 @@ void UploadedInputs::finish(const std::string& name, const Bundle& bundle) {
     const std::lock_guard lock(mutex_);
     if (const auto run = runs_.find(name); run != runs_.end()) {
       run->second.places = std::move(places);
-      run->second.sent = std::make_shared<const Bundle>(bundle);
+      run->second.sent = std::make_shared<const FileManifest>(bundle);
     }
   }
   uploads_.erase(name);
   // Trim the cache, but keep the contents that unfinished uploads of other runs rely on.
   std::set<std::string> used;
   for (const auto& [run, upload] : uploads_) {
-    for (const BundleFile& file : upload.bundle.files) {
+    for (const ManifestFile& file : upload.bundle.files) {
       used.insert(file.digest);
     }
   }
@@ -525,7 +525,7 @@ void UploadedInputs::set_view(const std::string& name,
   }
 }
 
-Status UploadedInputs::copy_files(const std::string& name, const Bundle& bundle) const {
+Status UploadedInputs::copy_files(const std::string& name, const FileManifest& bundle) const {
   std::error_code error;
   for (size_t at = 0; at < bundle.roots.size() && !error; ++at) {
     fs::create_directories(tree_of(name) + "/" + std::to_string(at), error);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // UploadedInputs: the files that clients have uploaded for their runs (see
-// programs/worker/bundle.h).
+// programs/worker/file_manifest.h).
 //
 // Contents are cached by their SHA-256 for later runs. Each run gets its own copy, because tests
 // write into their directories. A mount namespace makes the copy appear at the same path as on the
@@ -21,7 +21,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "programs/runner/child.h"
-#include "programs/worker/bundle.h"
+#include "programs/worker/file_manifest.h"
 
 namespace quorate::worker {
 
@@ -87,14 +87,14 @@ class UploadedInputs {
   [[nodiscard]] Status take_contents(const std::string& run, std::string_view pieces);
   // Returns the files that the run's tests created or modified, for --collect. Only files below
   // `folder` that match one of `globs` are included.
-  [[nodiscard]] Result<Bundle> find_made(const std::string& run, const std::string& folder,
-                                         const std::vector<std::string>& globs) const;
+  [[nodiscard]] Result<FileManifest> find_made(const std::string& run, const std::string& folder,
+                                               const std::vector<std::string>& globs) const;
   // Returns a chunk of one of the run's files, or "" at the end of the file or on error.
   [[nodiscard]] std::string read(const std::string& run, const std::string& path,
                                  uint64_t offset) const;
 
  private:
-  struct Run {
+  struct RunInputs {
     std::string key;
     State state = State::kMissing;
     std::string error = {};
@@ -103,11 +103,11 @@ class UploadedInputs {
     Instant heard_at = {};
     Instant used_at = {};
     std::vector<MountPoint> places = {};
-    std::shared_ptr<const Bundle> sent = {};
+    std::shared_ptr<const FileManifest> sent = {};
     bool is_set_up = false;
   };
   struct Upload {
-    Bundle bundle = {};
+    FileManifest bundle = {};
     // The size of each file that has not been uploaded yet, keyed by digest.
     std::map<std::string, uint64_t> missing = {};
   };
@@ -118,11 +118,11 @@ class UploadedInputs {
   [[nodiscard]] bool note_upload_activity(const std::string& run);
   [[nodiscard]] Status store_piece(const std::string& run, const FileChunk& chunk);
   [[nodiscard]] Status refuse_changed(const std::string& name, std::string_view digest);
-  void finish(const std::string& name, const Bundle& bundle);
+  void finish(const std::string& name, const FileManifest& bundle);
   // Stores the namespaces in which the run's files are mounted, and marks the files as ready. If
   // `view` is an error, marks them as failed instead.
   void set_view(const std::string& name, Result<std::vector<runner::Descriptor>> view);
-  [[nodiscard]] Status copy_files(const std::string& name, const Bundle& bundle) const;
+  [[nodiscard]] Status copy_files(const std::string& name, const FileManifest& bundle) const;
 
   const std::string contents_;
   const std::string trees_;
@@ -132,7 +132,7 @@ class UploadedInputs {
   std::map<std::string, Upload> uploads_;
   std::set<std::string> verified_;  // digests of cached files verified by this process
   mutable std::mutex mutex_;        // guards everything below; held only briefly
-  std::map<std::string, Run> runs_;
+  std::map<std::string, RunInputs> runs_;
 };
 
 }  // namespace quorate::worker

@@ -225,7 +225,7 @@ void ClusterLink::wake_up() const {
   (void)!write(wake_, &one, sizeof(one));
 }
 
-LinkUpdates ClusterLink::drain_updates() {
+AssignmentUpdates ClusterLink::drain_updates() {
   const std::lock_guard lock(mutex_);
   return std::exchange(updates_, {});
 }
@@ -461,7 +461,7 @@ void ClusterLink::take_no_more(uint64_t number) {
 void ClusterLink::take_orders(const verbs::HeartbeatResult& heartbeat_result,
                               const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
-  for (const verbs::Attempt& order : heartbeat_result.stop) {
+  for (const verbs::AttemptId& order : heartbeat_result.stop) {
     const std::string attempt = text_of(order);
     const bool is_known =
         std::binary_search(held.begin(), held.end(), attempt) || held_.contains(attempt);

@@ -65,7 +65,7 @@ class AttemptJournal {
   std::map<std::string, std::string> open_;
 };
 
-struct LinkUpdates {
+struct AssignmentUpdates {
   std::vector<LeasedTasks> taken;
   std::vector<std::string> stop;  // attempts that the cluster has cancelled
 };
@@ -81,7 +81,7 @@ class ClusterLink {
 
   // Registers the worker and starts the threads. Retries until the cluster accepts or rejects it.
   [[nodiscard]] Status start();
-  [[nodiscard]] LinkUpdates drain_updates();
+  [[nodiscard]] AssignmentUpdates drain_updates();
   // Records in the journal that these attempts have started.
   void begin(const std::vector<std::string>& attempts);
   void report(std::vector<TaskResult> results);
@@ -135,7 +135,7 @@ class ClusterLink {
   std::condition_variable changed_;      // signalled on new tasks, drain and shutdown
   std::condition_variable has_results_;  // signalled on results, refusals and shutdown
   AttemptJournal journal_;
-  LinkUpdates updates_;
+  AssignmentUpdates updates_;
   std::set<std::string> held_;  // attempts that are leased and not yet acknowledged
   // Attempts whose cancellation reached this worker before their assignment did. The worker must
   // not start them.

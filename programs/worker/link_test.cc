@@ -84,14 +84,14 @@ class ToyNode {
       request.append(piece, static_cast<size_t>(count));
     }
     const std::string line = request.substr(0, request.find(" HTTP/"));
-    const std::string said =
+    const std::string printed =
         respond(line.starts_with("PUT") ? "register" : line.substr(line.rfind('/') + 1),
                 request.substr(body + 4));
     const std::string response =
-        std::string(said.starts_with(R"({"error")") ? "HTTP/1.1 400 Bad" : "HTTP/1.1 200 OK") +
-        "\r\nConnection: close\r\nContent-Length: " + std::to_string(said.size()) + "\r\n\r\n" +
-        said;
-    if (said != kLost) {
+        std::string(printed.starts_with(R"({"error")") ? "HTTP/1.1 400 Bad" : "HTTP/1.1 200 OK") +
+        "\r\nConnection: close\r\nContent-Length: " + std::to_string(printed.size()) + "\r\n\r\n" +
+        printed;
+    if (printed != kLost) {
       (void)send(connection, response.data(), response.size(), MSG_NOSIGNAL);
     }
   }
@@ -105,12 +105,12 @@ class ToyNode {
     if (planned.empty()) {
       return R"({"instance":)" + std::to_string(heard_["register"].size()) + "}";
     }
-    const std::string said = planned.front();
+    const std::string printed = planned.front();
     planned.pop_front();
-    return said;
+    return printed;
   }
 
-  const testing::Listener listener_;
+  const testing::LoopbackListener listener_;
   std::mutex mutex_;
   std::condition_variable changed_;
   std::map<std::string, std::deque<std::string>> planned_;

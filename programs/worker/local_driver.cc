@@ -16,7 +16,7 @@
 namespace quorate::worker {
 namespace {
 
-using runner::Event;
+using runner::ProcessEvent;
 using runner::ProcessPool;
 
 // Time between asking tests to stop and killing them.
@@ -25,17 +25,17 @@ constexpr int kPytestUsage = 4;  // pytest's exit code for a usage error
 
 class LocalDriver {
  public:
-  LocalDriver(runner::Run& run, Terminal& terminal, const DriverOptions& options)
+  LocalDriver(runner::LocalRun& run, Terminal& terminal, const DriverOptions& options)
       : run_(run),
         options_(options),
         began_(ProcessPool::now()),
         display_(run, terminal, began_),
-        machine_(machine_options(), [this](const Event& event) { handle_event(event); }),
+        machine_(machine_options(), [this](const ProcessEvent& event) { handle_event(event); }),
         deadline_(options.deadline == Duration() ? Instant::never() : began_ + options.deadline) {}
 
   DriverResult go() {
     if (options_.pytest) {
-      if (const std::optional<TestExit> exit = open_pytest()) {
+      if (const std::optional<TestExitCode> exit = open_pytest()) {
         return {*exit, began_, ProcessPool::now() - began_};
       }
     } else {
@@ -53,23 +53,23 @@ class LocalDriver {
     run_.record_rest();
     close_pytest();
     const Instant end = ProcessPool::now();
-    if (exit_ != TestExit::kUsage && exit_ != TestExit::kInfrastructure) {
+    if (exit_ != TestExitCode::kUsage && exit_ != TestExitCode::kInfrastructure) {
       display_.close(end);
     }
-    const bool has_ended = exit_ == TestExit::kPassed;
+    const bool has_ended = exit_ == TestExitCode::kPassed;
     return {has_ended ? exit_of(run_) : exit_, began_, end - began_, has_ended};
   }
 
  private:
   // Starts the pytest processes. Returns an exit code if the run must end without running tests.
-  std::optional<TestExit> open_pytest() {
+  std::optional<TestExitCode> open_pytest() {
     controller_.emplace(PytestController::Options{*options_.pytest, machine_options().pytest, false,
                                                   options_.divides, deadline_, options_.is_plain},
                         signals_, display_);
-    if (const std::optional<TestExit> exit = controller_->open()) {
+    if (const std::optional<TestExitCode> exit = controller_->open()) {
       return exit;
     }
-    runner::Command command = *options_.pytest;
+    runner::LaunchSpec command = *options_.pytest;
     command.environment.push_back(controller_->variable());
     run_.expect_files(true);
     for (uint32_t slot = 0; slot < run_.slots(); ++slot) {
@@ -82,7 +82,7 @@ class LocalDriver {
   // teardown of their fixtures might still have failed. This function schedules those tests again,
   // and returns true if it scheduled any.
   bool repeat_unconfirmed() {
-    if (!controller_ || exit_ != TestExit::kPassed || exit_of(run_) != TestExit::kPassed) {
+    if (!controller_ || exit_ != TestExitCode::kPassed || exit_of(run_) != TestExitCode::kPassed) {
       return false;
     }
     const std::vector<std::string> tests = controller_->find_unconfirmed(run_.ledger());
@@ -99,7 +99,7 @@ class LocalDriver {
   }
 
   void close_pytest() {
-    if (!controller_ || exit_ != TestExit::kPassed) {
+    if (!controller_ || exit_ != TestExitCode::kPassed) {
       return;
     }
     exit_ = controller_->close(run_.ledger()).value_or(exit_);
@@ -148,34 +148,35 @@ class LocalDriver {
     show(ProcessPool::now());
   }
 
-  void handle_event(const Event& event) {
+  void handle_event(const ProcessEvent& event) {
     // run_ handles the events that concern a test or a test file. The other events have `process` 0
     // and are handled here. One example is pytest reporting which test files it has found.
     if (event.process != 0) {
       run_.handle(event);
-    } else if (event.type == Event::Type::kFiles && !has_files_) {
+    } else if (event.type == ProcessEvent::Type::kFiles && !has_files_) {
       has_files_ = true;
       options_.on_files(event.names);
       run_.expect_files(false);
       display_.open();
-    } else if (event.type == Event::Type::kResult) {
+    } else if (event.type == ProcessEvent::Type::kResult) {
       run_.add_result(event.name, event.report);
-    } else if (event.type == Event::Type::kLog) {
+    } else if (event.type == ProcessEvent::Type::kLog) {
       controller_->add_log(event.name);
-    } else if (event.type == Event::Type::kEnded) {
+    } else if (event.type == ProcessEvent::Type::kEnded) {
       take_end_of_pytest(event);
     }
   }
 
   // Handles a pytest process that exited while it was not running a test file.
-  void take_end_of_pytest(const Event& event) {
-    if (!has_files_ && exit_ == TestExit::kPassed) {
+  void take_end_of_pytest(const ProcessEvent& event) {
+    if (!has_files_ && exit_ == TestExitCode::kPassed) {
       if (!runner::find_plain_run(options_.folder)) {
         display_.print(event.report.message + event.report.output +
                        "\nquorate: pytest ended with " + describe(event.ending) +
                        " while it collected the tests\n");
       }
-      exit_ = event.ending.exit_code == kPytestUsage ? TestExit::kUsage : TestExit::kInfrastructure;
+      exit_ = event.ending.exit_code == kPytestUsage ? TestExitCode::kUsage
+                                                     : TestExitCode::kInfrastructure;
       run_.interrupt();
       machine_.signal(SIGTERM);
       kill_at_ = ProcessPool::now() + kKillDelay;
@@ -197,7 +198,7 @@ class LocalDriver {
       const std::string tests = runner::in_words(run_.running().size(), "test");
       display_.print("Stopping " + tests +
                      (number == SIGINT ? ". Press Ctrl-C again to kill them.\n" : ".\n"));
-      stop(number, TestExit::kInterrupted);
+      stop(number, TestExitCode::kInterrupted);
     }
   }
 
@@ -205,7 +206,7 @@ class LocalDriver {
     if (now >= deadline_) {
       display_.print("The run has reached its time limit.\n");
       deadline_ = Instant::never();
-      stop(SIGINT, TestExit::kDeadline);
+      stop(SIGINT, TestExitCode::kDeadline);
     }
     if (now >= kill_at_) {
       machine_.signal(SIGKILL);
@@ -213,23 +214,23 @@ class LocalDriver {
     }
   }
 
-  void stop(int signal, TestExit why) {
+  void stop(int signal, TestExitCode why) {
     exit_ = why;
     run_.interrupt();
     machine_.signal(signal);
     kill_at_ = ProcessPool::now() + kKillDelay;
   }
 
-  runner::Run& run_;
+  runner::LocalRun& run_;
   const DriverOptions& options_;
   const Instant began_;
   ProgressDisplay display_;
-  runner::Signals signals_;
+  runner::SignalDescriptors signals_;
   ProcessPool machine_;
   std::optional<PytestController> controller_;
   Instant deadline_;
   Instant kill_at_ = Instant::never();  // when the grace period of stopped tests ends
-  TestExit exit_ = TestExit::kPassed;
+  TestExitCode exit_ = TestExitCode::kPassed;
   int repetitions_ = 0;
   bool has_files_ = false;
   bool has_stopped_ = false;
@@ -237,17 +238,17 @@ class LocalDriver {
 
 }  // namespace
 
-TestExit exit_of(const runner::Progress& run) {
+TestExitCode exit_of(const runner::RunProgressView& run) {
   switch (runner::conclude(run)) {
-    case runner::RunVerdict::kPassed: return TestExit::kPassed;
-    case runner::RunVerdict::kFailed: return TestExit::kFailed;
-    case runner::RunVerdict::kEmpty: return TestExit::kUsage;
+    case runner::RunVerdict::kPassed: return TestExitCode::kPassed;
+    case runner::RunVerdict::kFailed: return TestExitCode::kFailed;
+    case runner::RunVerdict::kEmpty: return TestExitCode::kUsage;
     case runner::RunVerdict::kIncomplete: break;
   }
-  return TestExit::kInfrastructure;
+  return TestExitCode::kInfrastructure;
 }
 
-DriverResult drive(runner::Run& run, Terminal& terminal, const DriverOptions& options) {
+DriverResult drive(runner::LocalRun& run, Terminal& terminal, const DriverOptions& options) {
   return LocalDriver(run, terminal, options).go();
 }
 

@@ -13,7 +13,7 @@
 namespace quorate::worker {
 
 // Exit codes of `quorate test`. kPassed means that every selected test has run and none failed.
-enum class TestExit : int {
+enum class TestExitCode : int {
   kPassed = 0,
   kFailed = 1,
   kUsage = 2,           // the command line is wrong, or there is no test
@@ -27,7 +27,7 @@ struct DriverOptions {
   std::string folder;  // for temporary files of the run
   // The command that starts pytest; unset for other tools. With pytest, the list of tests is not
   // known in advance: the pytest processes discover the tests during the run.
-  std::optional<runner::Command> pytest;
+  std::optional<runner::LaunchSpec> pytest;
   bool whole = false;    // each pytest process imports all test files before it runs a test
   bool divides = false;  // the tests of a file may run in different processes
   // Called with the test files that pytest has found. It must add them to the run.
@@ -36,7 +36,7 @@ struct DriverOptions {
 };
 
 struct DriverResult {
-  TestExit exit = TestExit::kPassed;
+  TestExitCode exit = TestExitCode::kPassed;
   Instant began;
   Duration duration;
   // True if the run was not cut short by a signal, the deadline or an error. `exit` then reflects
@@ -45,9 +45,9 @@ struct DriverResult {
 };
 
 // Returns the exit code of a run that was not interrupted.
-[[nodiscard]] TestExit exit_of(const runner::Progress& run);
+[[nodiscard]] TestExitCode exit_of(const runner::RunProgressView& run);
 
-[[nodiscard]] DriverResult drive(runner::Run& run, Terminal& terminal,
+[[nodiscard]] DriverResult drive(runner::LocalRun& run, Terminal& terminal,
                                  const DriverOptions& options);
 
 }  // namespace quorate::worker

@@ -8,7 +8,7 @@
 #include <optional>
 
 #include "base/text.h"
-#include "cli/session.h"
+#include "cli/command_context.h"
 #include "programs/runner/glob.h"
 #include "programs/runner/processors.h"
 #include "programs/worker/commands.h"
@@ -19,7 +19,7 @@ namespace {
 constexpr uint32_t kSlotsMax = 4'096;
 constexpr uint32_t kRetriesMax = 100;
 
-constexpr cli::Flag kFlags[] = {
+constexpr cli::FlagSpec kFlags[] = {
     {"--slots", "N", "number of concurrent tests (also -j and -n; default: one per CPU)"},
     {"--retries", "N",
      "retry a failed test up to N times; if a retry passes, the test is reported as flaky"},
@@ -173,14 +173,14 @@ bool is_short_with_value(const std::string& tool, const std::string& word) {
          (tool != "go" || word.find_first_not_of("0123456789", 2) == std::string::npos);
 }
 
-const cli::Flag* find_flag(std::string_view name) {
+const cli::FlagSpec* find_flag(std::string_view name) {
   for (const auto& [alias, meant] : kAliases) {
     if (alias == name) {
       name = meant;
     }
   }
   const auto found = std::find_if(std::begin(kFlags), std::end(kFlags),
-                                  [name](const cli::Flag& f) { return f.name == name; });
+                                  [name](const cli::FlagSpec& f) { return f.name == name; });
   return found == std::end(kFlags) ? nullptr : found;
 }
 
@@ -214,7 +214,7 @@ Result<TestOptions> parse_test_options(const std::string& tool,
       name = word.substr(0, 2);
       value = word.substr(2);
     }
-    const cli::Flag* flag = find_flag(name);
+    const cli::FlagSpec* flag = find_flag(name);
     if (flag == nullptr) {
       options.words.push_back(word);
       continue;
@@ -292,6 +292,6 @@ std::string cluster_suite(const std::string& suite) {
 
 namespace quorate::cli {
 
-std::span<const Flag> test_flags() { return worker::kFlags; }
+std::span<const FlagSpec> test_flags() { return worker::kFlags; }
 
 }  // namespace quorate::cli

@@ -355,8 +355,9 @@ void OutputServer::serve(const PskStream& client) {
       send_output(client, std::string_view(*request).substr(kOutput.size()));
       return;
     }
-    const Result<std::string> said = respond(client.run(), *request);
-    if (!client.send(said.ok() ? *said : "error " + said.status().message())) {
+    const Result<std::string> response_text = respond(client.run(), *request);
+    if (!client.send(response_text.ok() ? *response_text
+                                        : "error " + response_text.status().message())) {
       return;
     }
   }
@@ -379,7 +380,7 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
   }
   if (request.starts_with(kMade) && request.size() > kMade.size()) {
     const std::vector<std::string> lines = runner::lines_of(request.substr(kMade.size()));
-    const Result<Bundle> made =
+    const Result<FileManifest> made =
         inputs_.find_made(run, lines.front(), {lines.begin() + 1, lines.end()});
     RETURN_IF_ERROR(made);
     return to_json(*made);

@@ -25,8 +25,8 @@ constexpr int kOnlyForOwner = 0600;
 
 }  // namespace
 
-std::string frame_head(runner::Stream stream, size_t size) {
-  std::string head(1, stream == runner::Stream::kOutput ? '\1' : '\2');
+std::string frame_head(runner::StdStreamKind stream, size_t size) {
+  std::string head(1, stream == runner::StdStreamKind::kOutput ? '\1' : '\2');
   for (unsigned shift = 0; shift < 32; shift += 8) {
     head += static_cast<char>((size >> shift) & 0xFFU);
   }
@@ -49,7 +49,8 @@ void OutputStore::open(const std::string& batch, const std::string& key, bool ha
   open_.emplace(batch, OpenOutput{.path = path_of(batch, key), .has_frames = has_frames});
 }
 
-void OutputStore::write(const std::string& batch, runner::Stream stream, std::string_view bytes) {
+void OutputStore::write(const std::string& batch, runner::StdStreamKind stream,
+                        std::string_view bytes) {
   const std::lock_guard lock(mutex_);
   const auto found = open_.find(batch);
   if (found == open_.end()) {
@@ -168,12 +169,12 @@ namespace fs = std::filesystem;
 
 void remove_oldest(const std::string& folder, uint64_t bytes_max,
                    const std::set<std::string>& used) {
-  struct File {
+  struct OutputFileInfo {
     fs::file_time_type changed;
     uint64_t size;
     fs::path path;
   };
-  std::vector<File> files;
+  std::vector<OutputFileInfo> files;
   std::error_code error;
   uint64_t total = 0;
   for (const auto& entry : fs::directory_iterator(folder, error)) {
@@ -184,8 +185,8 @@ void remove_oldest(const std::string& folder, uint64_t bytes_max,
     }
   }
   std::sort(files.begin(), files.end(),
-            [](const File& a, const File& b) { return a.changed < b.changed; });
-  for (const File& file : files) {
+            [](const OutputFileInfo& a, const OutputFileInfo& b) { return a.changed < b.changed; });
+  for (const OutputFileInfo& file : files) {
     if (total <= bytes_max) {
       break;
     }

@@ -30,7 +30,7 @@ class OutputStore {
   // `has_frames`, each write is prefixed with frame_head(), so that the reader can separate stdout
   // from stderr.
   void open(const std::string& batch, const std::string& key, bool has_frames);
-  void write(const std::string& batch, runner::Stream stream, std::string_view bytes);
+  void write(const std::string& batch, runner::StdStreamKind stream, std::string_view bytes);
   void close(const std::string& batch);
   // Returns the secret key of the run, or "" if this worker has no output of that run.
   [[nodiscard]] std::string key_of(const std::string& run) const;
@@ -71,7 +71,7 @@ class OutputStore {
 
 // Returns a 5-byte frame header: 1 for stdout or 2 for stderr, then the size in little-endian
 // order.
-[[nodiscard]] std::string frame_head(runner::Stream stream, size_t size);
+[[nodiscard]] std::string frame_head(runner::StdStreamKind stream, size_t size);
 
 // Removes the least recently modified files of `folder` until the rest total at most `bytes_max`.
 // `used` lists the files that must be kept, by name without the extension.

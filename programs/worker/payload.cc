@@ -18,9 +18,9 @@ namespace quorate::worker {
 
 namespace json = boost::json;
 using runner::array_of;
-using runner::Command;
+using runner::LaunchSpec;
 using runner::number_of;
-using runner::Test;
+using runner::TestSpec;
 using runner::text_of;
 using runner::texts_of;
 using runner::truth_of;
@@ -95,7 +95,7 @@ json::object rules_object(const VerdictRules& rules) {
   return object;
 }
 
-void put_command(json::object& object, const Command& command) {
+void put_command(json::object& object, const LaunchSpec& command) {
   put(object, "command", command.words);
   put(object, "folder", command.folder);
   put(object, "environment", environment_object(command.environment));
@@ -110,7 +110,7 @@ void put_command(json::object& object, const Command& command) {
   put(object, "reports", command.reports);
 }
 
-json::object test_object(const Test& test) {
+json::object test_object(const TestSpec& test) {
   json::object object = {{"name", test.name}};
   put_command(object, test.command);
   put(object, "slots", test.slots, 1);
@@ -125,11 +125,11 @@ json::object test_object(const Test& test) {
   return object;
 }
 
-json::array resources_array(const std::vector<runner::ResourceGroup>& groups) {
+json::array resources_array(const std::vector<runner::RequirementGroup>& groups) {
   json::array all;
-  for (const runner::ResourceGroup& group : groups) {
+  for (const runner::RequirementGroup& group : groups) {
     json::array list;
-    for (const runner::Requirement& each : group) {
+    for (const runner::ResourceRequirement& each : group) {
       list.push_back(json::object{{"type", each.type}, {"slots", each.slots}});
     }
     all.push_back(std::move(list));
@@ -187,7 +187,7 @@ bool are_lists_of_parts(const json::value& value) {
   return value.is_array() && std::ranges::all_of(value.get_array(), are_parts);
 }
 
-struct Schema;
+struct JsonObjectSchema;
 
 // The type that one or more JSON fields must have. `names` lists the fields, separated by spaces.
 // `fits` checks a value, and `expected` describes the type in error messages.
@@ -195,13 +195,13 @@ struct FieldTypeRule {
   std::string_view names;
   bool (*fits)(const json::value&);
   std::string_view expected;
-  const Schema* inner = nullptr;  // the schema of objects nested in the value, if any
+  const JsonObjectSchema* inner = nullptr;  // the schema of objects nested in the value, if any
 };
 
 // The fields that a JSON object may have: those in `shapes`, plus all fields of the schema `base`.
-struct Schema {
+struct JsonObjectSchema {
   std::span<const FieldTypeRule> shapes;
-  const Schema* base = nullptr;
+  const JsonObjectSchema* base = nullptr;
 };
 
 constexpr FieldTypeRule kEnvironment = {
@@ -212,7 +212,7 @@ constexpr FieldTypeRule kRuleShapes[] = {
     {"skip_code", is_small_count, "a whole number"},
     {"limit_after_start_ms", is_count, "a whole number"},
     {"pass fail skip limit_starts", are_texts, "a list of strings"}};
-constexpr Schema kRuleSchema = {kRuleShapes};
+constexpr JsonObjectSchema kRuleSchema = {kRuleShapes};
 constexpr FieldTypeRule kCommandShapes[] = {
     {"command", is_command, "a string or a list of strings, without NUL"},
     {"folder adapter reports", is_text, "a string without NUL"},
@@ -222,7 +222,7 @@ constexpr FieldTypeRule kCommandShapes[] = {
     {"modify required_files", are_texts, "a list of strings"},
     {"time_limit_ms", is_count, "a whole number"},
     {"rules", is_part, "an object", &kRuleSchema}};
-constexpr Schema kCommandSchema = {kCommandShapes};
+constexpr JsonObjectSchema kCommandSchema = {kCommandShapes};
 constexpr FieldTypeRule kTestShapes[] = {
     {"name refusal", is_string, "a string"},
     {"slots", is_small_count, "a whole number"},
@@ -230,10 +230,10 @@ constexpr FieldTypeRule kTestShapes[] = {
     {"serial disabled", is_truth, "true or false"},
     {"locks", are_texts, "a list of strings"},
     {"after needs cleans_up", are_counts, "a list of whole numbers"}};
-constexpr Schema kTestSchema = {kTestShapes, &kCommandSchema};
+constexpr JsonObjectSchema kTestSchema = {kTestShapes, &kCommandSchema};
 constexpr FieldTypeRule kResourceShapes[] = {{"type", is_text, "a string without NUL"},
                                              {"slots", is_small_count, "a whole number"}};
-constexpr Schema kResourceSchema = {kResourceShapes};
+constexpr JsonObjectSchema kResourceSchema = {kResourceShapes};
 constexpr FieldTypeRule kPayloadShapes[] = {
     {"file", is_text, "a string without NUL"},
     {"case test", is_string, "a string"},
@@ -242,10 +242,10 @@ constexpr FieldTypeRule kPayloadShapes[] = {
     {"program", is_part, "an object", &kCommandSchema},
     {"group", are_parts, "a list of objects", &kTestSchema},
     {"resources", are_lists_of_parts, "a list of lists of objects", &kResourceSchema}};
-constexpr Schema kPayloadSchema = {kPayloadShapes, &kCommandSchema};
+constexpr JsonObjectSchema kPayloadSchema = {kPayloadShapes, &kCommandSchema};
 constexpr FieldTypeRule kSetupShapes[] = {{"command folder", is_text, "a string without NUL"},
                                           {"lock keep", are_texts, "a list of strings"}};
-constexpr Schema kSetupSchema = {kSetupShapes};
+constexpr JsonObjectSchema kSetupSchema = {kSetupShapes};
 constexpr FieldTypeRule kSharedShapes[] = {
     {"folder marker key", is_text, "a string without NUL"},
     kEnvironment,
@@ -254,9 +254,9 @@ constexpr FieldTypeRule kSharedShapes[] = {
     {"pytest_time_limit_millis", is_count, "a whole number"},
     {"pytest_whole drop_output_of_successes", is_truth, "true or false"},
     {"setup", is_part, "an object", &kSetupSchema}};
-constexpr Schema kSharedSchema = {kSharedShapes};
+constexpr JsonObjectSchema kSharedSchema = {kSharedShapes};
 
-const FieldTypeRule* find_shape(const Schema& schema, const std::string& name) {
+const FieldTypeRule* find_shape(const JsonObjectSchema& schema, const std::string& name) {
   const auto shape = std::ranges::find_if(schema.shapes, [&name](const FieldTypeRule& each) {
     return name.find(' ') == name.npos &&
            (" " + std::string(each.names) + " ").find(" " + name + " ") != name.npos;
@@ -272,7 +272,7 @@ const FieldTypeRule* find_shape(const Schema& schema, const std::string& name) {
 
 // Checks an object, or all objects in nested lists, against `schema`. An error message starts with
 // a verb ("has the unknown field ..."); the caller prepends the name of the object.
-Status check_schema(const json::value& value, const Schema& schema) {
+Status check_schema(const json::value& value, const JsonObjectSchema& schema) {
   if (value.is_array()) {
     for (const json::value& each : value.get_array()) {
       RETURN_IF_ERROR(check_schema(each, schema));
@@ -303,7 +303,7 @@ Status check_schema(const json::value& value, const Schema& schema) {
 // Parses and validates an object. Unknown, repeated or mistyped fields are errors at any depth:
 // ignoring one could run the command in the wrong directory or without an argument.
 Result<json::object> parse_object(std::string_view text, const std::string& what,
-                                  const Schema& schema) {
+                                  const JsonObjectSchema& schema) {
   const auto wrong = [&what](const std::string& why) {
     return Status(Code::kInvalidArgument, what + " " + why);
   };
@@ -358,8 +358,8 @@ VerdictRules read_rules(const json::object& command) {
   return rules;
 }
 
-Command read_command(const json::object& object) {
-  Command command;
+LaunchSpec read_command(const json::object& object) {
+  LaunchSpec command;
   const std::string script = text_of(object, "command");
   if (script.empty()) {
     command.words = texts_of(array_of(object, "command"));
@@ -378,8 +378,8 @@ Command read_command(const json::object& object) {
   return command;
 }
 
-// A task may run several tests (Payload::group). Reads the dependencies of one such test, which are
-// indexes into that list.
+// A task may run several tests (TaskPayload::group). Reads the dependencies of one such test, which
+// are indexes into that list.
 std::vector<uint32_t> read_items(const json::object& object, std::string_view name) {
   std::vector<uint32_t> items;
   for (const json::value& each : array_of(object, name)) {
@@ -388,7 +388,7 @@ std::vector<uint32_t> read_items(const json::object& object, std::string_view na
   return items;
 }
 
-Status check_test(const Test& test, size_t group_size) {
+Status check_test(const TestSpec& test, size_t group_size) {
   const auto wrong = [&test](const std::string& why) {
     return Status(Code::kInvalidArgument, "the test \"" + test.name + "\" of the task " + why);
   };
@@ -403,8 +403,8 @@ Status check_test(const Test& test, size_t group_size) {
   return Status::success();
 }
 
-Test read_test(const json::object& object) {
-  Test test;
+TestSpec read_test(const json::object& object) {
+  TestSpec test;
   test.name = text_of(object, "name");
   test.command = read_command(object);
   test.slots = count_of(object, "slots", 1);
@@ -419,10 +419,10 @@ Test read_test(const json::object& object) {
   return test;
 }
 
-std::vector<runner::ResourceGroup> read_resources(const json::object& object) {
-  std::vector<runner::ResourceGroup> groups;
+std::vector<runner::RequirementGroup> read_resources(const json::object& object) {
+  std::vector<runner::RequirementGroup> groups;
   for (const json::value& list : array_of(object, "resources")) {
-    runner::ResourceGroup& group = groups.emplace_back();
+    runner::RequirementGroup& group = groups.emplace_back();
     for (const json::value& each : list.get_array()) {
       group.push_back(
           {text_of(each.get_object(), "type"), count_of(each.get_object(), "slots", 1)});
@@ -433,7 +433,7 @@ std::vector<runner::ResourceGroup> read_resources(const json::object& object) {
 
 }  // namespace
 
-std::string to_json(const Payload& payload) {
+std::string to_json(const TaskPayload& payload) {
   json::object object;
   put_command(object, payload.command);
   json::object program;
@@ -445,7 +445,7 @@ std::string to_json(const Payload& payload) {
   put(object, "listed", payload.is_listed);
   if (!payload.group.empty()) {
     json::array group;
-    for (const Test& test : payload.group) {
+    for (const TestSpec& test : payload.group) {
       group.push_back(test_object(test));
     }
     object["group"] = std::move(group);
@@ -459,10 +459,10 @@ std::string to_json(const Payload& payload) {
   return json::serialize(object);
 }
 
-Result<Payload> read_payload(std::string_view text) {
+Result<TaskPayload> read_payload(std::string_view text) {
   const Result<json::object> object = parse_object(text, "the payload of the task", kPayloadSchema);
   RETURN_IF_ERROR(object);
-  Payload payload;
+  TaskPayload payload;
   payload.command = read_command(*object);
   if (const json::value* const program = object->if_contains("program");
       program != nullptr && program->is_object()) {
@@ -618,9 +618,9 @@ runner::Attempt read_attempt(const json::object& object) {
   return attempt;
 }
 
-std::string lines_of(std::span<const runner::LedgerRecord> records, size_t text_bytes_max) {
+std::string lines_of(std::span<const runner::TestResultRecord> records, size_t text_bytes_max) {
   std::string text;
-  for (const runner::LedgerRecord& record : records) {
+  for (const runner::TestResultRecord& record : records) {
     json::array attempts;
     for (const runner::Attempt& attempt : record.attempts) {
       attempts.push_back(attempt_object(attempt, text_bytes_max));
@@ -632,11 +632,13 @@ std::string lines_of(std::span<const runner::LedgerRecord> records, size_t text_
   return text;
 }
 
-bool is_bad(const runner::LedgerRecord& record) { return !record.is_done || record.has_failed(); }
+bool is_bad(const runner::TestResultRecord& record) {
+  return !record.is_done || record.has_failed();
+}
 
-void drop_long_texts(std::vector<runner::LedgerRecord>& records) {
+void drop_long_texts(std::vector<runner::TestResultRecord>& records) {
   size_t failures = 0;
-  for (runner::LedgerRecord& record : records) {
+  for (runner::TestResultRecord& record : records) {
     if (is_bad(record) && ++failures <= kExplainedMax) {
       continue;
     }
@@ -648,10 +650,10 @@ void drop_long_texts(std::vector<runner::LedgerRecord>& records) {
 }
 
 // Returns a single record that summarizes `records`.
-runner::LedgerRecord summary_of(std::span<const runner::LedgerRecord> records) {
-  runner::LedgerRecord summary = {records.front().name.substr(0, kShortTextBytes) + " and " +
-                                      std::to_string(records.size() - 1) + " more tests",
-                                  std::vector<runner::Attempt>(1), true};
+runner::TestResultRecord summary_of(std::span<const runner::TestResultRecord> records) {
+  runner::TestResultRecord summary = {records.front().name.substr(0, kShortTextBytes) + " and " +
+                                          std::to_string(records.size() - 1) + " more tests",
+                                      std::vector<runner::Attempt>(1), true};
   if (std::any_of(records.begin(), records.end(), is_bad)) {
     summary.attempts[0].report.outcome = runner::Outcome::kFailed;
   }
@@ -664,7 +666,7 @@ runner::LedgerRecord summary_of(std::span<const runner::LedgerRecord> records) {
 // messages and outputs. Step 2 keeps these texts only for the first failed tests. Step 3 moves the
 // failed tests to the front, and replaces a growing tail of the list with one summary record. If
 // the records had to be shrunk, the optional `whole` receives their full text.
-std::string pack_records(std::vector<runner::LedgerRecord> records, std::string* whole) {
+std::string pack_records(std::vector<runner::TestResultRecord> records, std::string* whole) {
   std::string lines = lines_of(records, SIZE_MAX);
   std::optional<std::string> packed = pack_whole(lines);
   if (packed) {
@@ -681,7 +683,7 @@ std::string pack_records(std::vector<runner::LedgerRecord> records, std::string*
     packed = pack_whole(std::string(kPartial) + lines_of(records, kShortTextBytes));
   }
   std::stable_partition(records.begin(), records.end(), is_bad);
-  const std::span<const runner::LedgerRecord> all = records;
+  const std::span<const runner::TestResultRecord> all = records;
   for (size_t count = all.size() * 3 / 4; !packed; count = count * 3 / 4) {
     packed = pack_whole(std::string(kPartial) + lines_of(all.first(count), kShortTextBytes) +
                         lines_of(std::vector{summary_of(all.subspan(count))}, kShortTextBytes));
@@ -691,10 +693,10 @@ std::string pack_records(std::vector<runner::LedgerRecord> records, std::string*
 
 bool is_partial(std::string_view packed) { return unpack(packed).starts_with(kPartial); }
 
-std::vector<runner::LedgerRecord> unpack_records(std::string_view packed) {
+std::vector<runner::TestResultRecord> unpack_records(std::string_view packed) {
   const std::string lines = unpack(packed);
   std::string_view text = lines;
-  std::vector<runner::LedgerRecord> records;
+  std::vector<runner::TestResultRecord> records;
   while (!text.empty()) {
     const size_t end = std::min(text.find('\n'), text.size());
     boost::system::error_code error;
@@ -703,7 +705,7 @@ std::vector<runner::LedgerRecord> unpack_records(std::string_view packed) {
     if (error || !value.is_object()) {
       continue;
     }
-    runner::LedgerRecord& record = records.emplace_back();
+    runner::TestResultRecord& record = records.emplace_back();
     record.name = get_bytes(value.get_object(), "name");
     for (const json::value& each : runner::array_of(value.get_object(), "attempts")) {
       if (each.is_object()) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Payload: the JSON that tells a worker what to do for a task. It is opaque to the cluster.
+// TaskPayload: the JSON that tells a worker what to do for a task. It is opaque to the cluster.
 //
 //   {"command": ["make", "check"]}
 //   {"command": "make check 2>&1 | tail", "folder": "/src", "environment": {"CC": "clang"}}
@@ -23,24 +23,24 @@
 
 namespace quorate::worker {
 
-struct Payload {
-  runner::Command command;  // runs the test in its own process
+struct TaskPayload {
+  runner::LaunchSpec command;  // runs the test in its own process
   // The GoogleTest program that contains the test. If a worker leases several tests of this program
   // at once, it runs them in a single process.
-  runner::Command program;
+  runner::LaunchSpec program;
   std::string case_name;   // name of the test in that program
   std::string file;        // a pytest file
   std::string test;        // a test in that file; empty: all of them
   bool is_listed = false;  // the client imported `file` without an error
   // Tests that share fixtures and so must run on one machine. Their results are encoded in the
   // task's output.
-  std::vector<runner::Test> group;
+  std::vector<runner::TestSpec> group;
   uint32_t slots = 1;  // maximum number of concurrent tests of the group
   // The maximum number of retries that the worker makes itself, without the cluster. The limit
   // applies to each failed test of the task, and to a failed tool command such as `go test`.
   uint32_t retries = 0;
-  std::vector<runner::ResourceGroup> resources;  // CTest's RESOURCE_GROUPS
-  bool separates_errors = false;                 // keep stderr separate from stdout
+  std::vector<runner::RequirementGroup> resources;  // CTest's RESOURCE_GROUPS
+  bool separates_errors = false;                    // keep stderr separate from stdout
 
   // Returns true if the task produces several results, or an unknown number of them.
   [[nodiscard]] bool has_many_results() const {
@@ -75,8 +75,8 @@ struct RunPayload {
   SetupCommand setup = {};
 };
 
-[[nodiscard]] std::string to_json(const Payload& payload);
-[[nodiscard]] Result<Payload> read_payload(std::string_view text);
+[[nodiscard]] std::string to_json(const TaskPayload& payload);
+[[nodiscard]] Result<TaskPayload> read_payload(std::string_view text);
 [[nodiscard]] std::string to_json(const RunPayload& shared);
 [[nodiscard]] Result<RunPayload> read_shared(std::string_view text);
 
@@ -85,10 +85,10 @@ struct RunPayload {
 // messages and outputs are shortened. If it is still too large, results are dropped, those of
 // passed tests first. Whenever anything is left out, `*whole` receives the complete results as JSON
 // lines.
-[[nodiscard]] std::string pack_records(std::vector<runner::LedgerRecord> records,
+[[nodiscard]] std::string pack_records(std::vector<runner::TestResultRecord> records,
                                        std::string* whole = nullptr);
 [[nodiscard]] bool is_partial(std::string_view packed);
-[[nodiscard]] std::vector<runner::LedgerRecord> unpack_records(std::string_view packed);
+[[nodiscard]] std::vector<runner::TestResultRecord> unpack_records(std::string_view packed);
 
 // Returns the client's environment variables to forward to its tasks, as "NAME=value". `which` is
 // "all", "none" or a comma-separated list. "all" omits cluster credentials and variables specific

@@ -55,7 +55,7 @@ Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& pa
 
 // Returns the files that git does not ignore, or nothing if `folder` is not in a work tree.
 std::set<std::string> files_of_git(const fs::path& folder, bool only_tracked = false) {
-  runner::Command command;
+  runner::LaunchSpec command;
   command.words = {"sh", "-c", "exec git -C \"$0\" ls-files $1 --exclude-standard -z 2>/dev/null",
                    folder.string(), only_tracked ? "--cached" : "--cached --others"};
   const Result<runner::CapturedOutput> listed = runner::capture(command);
@@ -183,7 +183,7 @@ Status ask_about(const std::vector<std::string>& files) {
 // to decide.
 Status add_ignored_files(const std::vector<std::string>& files, const std::string& top,
                          const ProjectParts& parts, std::set<std::string>& paths) {
-  const IgnoredFiles& ignored = parts.ignored;
+  const IgnoredFilePolicy& ignored = parts.ignored;
   std::vector<std::string> open;
   for (const std::string& file : files) {
     if (paths.contains(file)) {
@@ -266,9 +266,9 @@ SharedFolderProbe::~SharedFolderProbe() {
   fs::remove(path_, error);
 }
 
-BundleFile describe(const std::string& path) {
+ManifestFile describe(const std::string& path) {
   std::error_code error;
-  BundleFile file;
+  ManifestFile file;
   file.path = path;
   if (fs::is_symlink(path, error)) {
     file.link = fs::read_symlink(path, error).string();
@@ -286,7 +286,7 @@ BundleFile describe(const std::string& path) {
   return file;
 }
 
-Result<Bundle> list_project(const ProjectParts& parts) {
+Result<FileManifest> list_project(const ProjectParts& parts) {
   const std::string& root = parts.root;
   std::error_code error;
   const fs::path here = fs::current_path(error);
@@ -312,7 +312,7 @@ Result<Bundle> list_project(const ProjectParts& parts) {
   for (const std::string& file : parts.needed) {
     paths.insert((here / file).lexically_normal().string());
   }
-  Bundle bundle;
+  FileManifest bundle;
   bundle.roots = {top.string()};
   if (!parts.build_tree.empty()) {
     const fs::path build = fs::weakly_canonical(parts.build_tree, error);
@@ -334,7 +334,7 @@ Result<Bundle> list_project(const ProjectParts& parts) {
         !(fs::is_symlink(path, error) || fs::is_regular_file(path, error))) {
       continue;  // git also lists deleted files and submodule directories
     }
-    BundleFile file = describe(path);
+    ManifestFile file = describe(path);
     bytes += file.size;
     if (bytes > kBytesMax) {
       return Status(Code::kTooLarge, "the project has more than 8 GiB of files");
@@ -354,14 +354,14 @@ constexpr std::string_view kProjectFile = "quorate-test.json";
 constexpr std::string_view kProjectLists[] = {"test", "lock", "keep", "send", "omit"};
 
 // A known package manager: its lock file, its install command and the directory that it creates.
-struct PackageInstaller {
+struct PackageManagerSpec {
   std::string_view tools;
   const char* lock;
   const char* manifest;
   const char* command;
   const char* folder;
 };
-constexpr PackageInstaller kInstallers[] = {
+constexpr PackageManagerSpec kInstallers[] = {
     {"pytest", "uv.lock", "pyproject.toml", "uv sync --frozen", ".venv"},
     {"jest vitest", "package-lock.json", "package.json", "npm ci", "node_modules"}};
 
@@ -449,7 +449,7 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
       return std::optional(setup);
     }
   }
-  for (const PackageInstaller& each : kInstallers) {
+  for (const PackageManagerSpec& each : kInstallers) {
     const bool is_of_tool =
         (" " + std::string(each.tools) + " ").find(" " + tool + " ") != std::string::npos;
     if (is_of_tool && has_file(folder, each.lock) && has_file(folder, each.manifest) &&
@@ -493,7 +493,7 @@ Result<std::vector<std::string>> recognise_script() {
 }  // namespace
 
 Result<Project> find_project(const std::string& tool) {
-  const runner::Adapter* const adapter = runner::find_adapter(tool);
+  const runner::ToolAdapter* const adapter = runner::find_adapter(tool);
   Project project;
   bool has_setup = false;
   for (const fs::path& folder : folders_of_repository()) {

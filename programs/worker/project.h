@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "programs/worker/bundle.h"
+#include "programs/worker/file_manifest.h"
 #include "programs/worker/payload.h"
 
 namespace quorate::worker {
@@ -30,7 +30,7 @@ class SharedFolderProbe {
 };
 
 // The user's choice of which git-ignored files to send, from quorate-test.json.
-struct IgnoredFiles {
+struct IgnoredFilePolicy {
   std::string folder;  // the directory to which the globs below are relative
   std::vector<std::string> to_send;
   std::vector<std::string> to_omit;
@@ -49,7 +49,7 @@ struct ProjectParts {
   // `left_out` are assumed to be output of that command. A deeper directory with such a name may
   // hold user files.
   std::string setup_folder;
-  IgnoredFiles ignored;
+  IgnoredFilePolicy ignored;
   std::vector<std::string> test_files;  // always sent
   // Git-ignored files are sent if their path contains one of these fragments, such as "/tests/".
   std::vector<std::string_view> test_paths;
@@ -58,16 +58,16 @@ struct ProjectParts {
 // Lists the files to send to workers: those below the current directory that git does not ignore
 // (all of them if there is no git repository), plus those that `parts` adds. Fails with
 // kInvalidArgument if the tests may need a file that would not be sent.
-[[nodiscard]] Result<Bundle> list_project(const ProjectParts& parts);
+[[nodiscard]] Result<FileManifest> list_project(const ProjectParts& parts);
 
-// Describes one file for the list that is sent to workers (Bundle). If the file no longer exists,
-// the fields `link` and `digest` are both empty.
-[[nodiscard]] BundleFile describe(const std::string& path);
+// Describes one file for the list that is sent to workers (FileManifest). If the file no longer
+// exists, the fields `link` and `digest` are both empty.
+[[nodiscard]] ManifestFile describe(const std::string& path);
 
 struct Project {
   std::string root;    // top directory of the files that workers need
   SetupCommand setup;  // from quorate-test.json, or from a lock file
-  IgnoredFiles ignored = {};
+  IgnoredFilePolicy ignored = {};
 };
 
 // Finds the project's root, setup command and quorate-test.json for the test tool `tool`. It

@@ -22,7 +22,7 @@ constexpr size_t kFrameBytesMax = 64 * 1024 * 1024;
 constexpr const char* kCipher = "TLS_AES_128_GCM_SHA256";
 
 // State of a handshake, passed to the callbacks below as OpenSSL application data.
-struct Handshake {
+struct PskHandshakeState {
   std::string run;
   std::string key;                                                       // client only
   const std::function<std::string(const std::string&)>* find = nullptr;  // server only
@@ -30,7 +30,7 @@ struct Handshake {
 
 constexpr SSL_psk_client_cb_func kTellKey = [](SSL* tls, const char*, char* run, unsigned run_max,
                                                unsigned char* key, unsigned key_max) -> unsigned {
-  const auto* const own = static_cast<const Handshake*>(SSL_get_app_data(tls));
+  const auto* const own = static_cast<const PskHandshakeState*>(SSL_get_app_data(tls));
   if (own->run.size() >= run_max || own->key.size() > key_max) {
     return 0;
   }
@@ -40,7 +40,7 @@ constexpr SSL_psk_client_cb_func kTellKey = [](SSL* tls, const char*, char* run,
 };
 
 unsigned ask_for_key(SSL* tls, const char* run, unsigned char* key, unsigned key_max) {
-  auto* const own = static_cast<Handshake*>(SSL_get_app_data(tls));
+  auto* const own = static_cast<PskHandshakeState*>(SSL_get_app_data(tls));
   own->run = run;
   const std::string found = (*own->find)(own->run);
   if (found.size() > key_max) {
@@ -154,7 +154,7 @@ Result<PskStream> PskStream::connect(const std::string& address, const std::stri
   SSL_CTX_set_verify(context.get(), SSL_VERIFY_PEER, nullptr);
   PskStream stream(std::move(made->socket), context.get());
   stream.hangup_ = std::move(made->hangup);
-  Handshake own = {run, key};
+  PskHandshakeState own = {run, key};
   SSL_set_app_data(stream.tls_.get(), &own);
   if (SSL_connect(stream.tls_.get()) != 1) {
     return Status(Code::kNotFound,
@@ -171,7 +171,7 @@ PskServer::PskServer(std::function<std::string(const std::string&)> find_key)
 
 Result<PskStream> PskServer::accept(runner::Descriptor socket) const {
   PskStream stream(std::move(socket), context_.get());
-  Handshake own = {.run = {}, .key = {}, .find = &find_key_};
+  PskHandshakeState own = {.run = {}, .key = {}, .find = &find_key_};
   SSL_set_app_data(stream.tls_.get(), &own);
   if (SSL_accept(stream.tls_.get()) != 1) {
     return Status(Code::kUnauthenticated,

@@ -9,7 +9,7 @@
 //   output ATTEMPT FROM   "ok", then the task's output from byte FROM as it is written, then an
 //                         empty message when the task has ended. "none" if there is no output.
 //   wanted                "yes" if a task is waiting for the files of the run
-//   list JSON             "ok" and the digests of the missing contents (bundle.h)
+//   list JSON             "ok" and the digests of the missing contents (file_manifest.h)
 //   contents PIECES       "ok"
 //   end                   ends the run's pytest processes; "ended", their logs, and the errors
 //                         of their sessions

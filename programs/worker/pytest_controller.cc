@@ -17,24 +17,26 @@ namespace quorate::worker {
 namespace {
 
 // Returns the exit code of `quorate test` for the case that pytest exited without running tests.
-TestExit exit_without_tests(const runner::ProcessExit& ending) {
-  constexpr TestExit kExits[] = {TestExit::kPassed,         TestExit::kFailed, TestExit::kFailed,
-                                 TestExit::kInfrastructure, TestExit::kUsage,  TestExit::kUsage};
+TestExitCode exit_without_tests(const runner::ProcessExit& ending) {
+  constexpr TestExitCode kExits[] = {TestExitCode::kPassed, TestExitCode::kFailed,
+                                     TestExitCode::kFailed, TestExitCode::kInfrastructure,
+                                     TestExitCode::kUsage,  TestExitCode::kUsage};
   const auto code = static_cast<size_t>(ending.exit_code);
   if (ending.signal == 0 && code < std::size(kExits)) {
     return kExits[code];
   }
-  return TestExit::kInfrastructure;
+  return TestExitCode::kInfrastructure;
 }
 
 }  // namespace
 
-PytestController::PytestController(Options options, runner::Signals& signals,
+PytestController::PytestController(Options options, runner::SignalDescriptors& signals,
                                    ProgressDisplay& display)
     : options_(std::move(options)),
       signals_(signals),
       display_(display),
-      machine_(machine_options(), [this](const runner::Event& event) { handle_event(event); }) {}
+      machine_(machine_options(),
+               [this](const runner::ProcessEvent& event) { handle_event(event); }) {}
 
 runner::ProcessPoolOptions PytestController::machine_options() {
   runner::ProcessPoolOptions machine;
@@ -45,28 +47,28 @@ runner::ProcessPoolOptions PytestController::machine_options() {
   machine.folder = options_.pytest.folder;
   machine.signals = &signals_;
   machine.pytest = options_.pytest;
-  machine.on_output = [this](uint32_t, runner::Stream, std::string_view bytes) {
+  machine.on_output = [this](uint32_t, runner::StdStreamKind, std::string_view bytes) {
     output_ += bytes;
   };
   return machine;
 }
 
-void PytestController::handle_event(const runner::Event& event) {
+void PytestController::handle_event(const runner::ProcessEvent& event) {
   // The controller is an extra pytest process that runs no tests (quorate_controller.py). It reuses
   // the kFiles event to send two strings instead of file names: the configuration for the pytest
   // workers, and the project's root directory.
-  if (event.type == runner::Event::Type::kFiles && event.names.size() == 2) {
+  if (event.type == runner::ProcessEvent::Type::kFiles && event.names.size() == 2) {
     variable_ = "QUORATE_PYTEST_START=" + event.names[0];
     root_ = event.names[1];
-  } else if (event.type == runner::Event::Type::kFound) {
+  } else if (event.type == runner::ProcessEvent::Type::kFound) {
     unconfirmed_ = event.names;
-  } else if (event.type == runner::Event::Type::kEnded ||
-             event.type == runner::Event::Type::kReturned) {
+  } else if (event.type == runner::ProcessEvent::Type::kEnded ||
+             event.type == runner::ProcessEvent::Type::kReturned) {
     ended_ = event;
   }
 }
 
-std::optional<TestExit> PytestController::open() {
+std::optional<TestExitCode> PytestController::open() {
   machine_.open_pytest(0, options_.command);
   wait([this] { return !variable_.empty(); });
   if (stopped_ || !ended_) {
@@ -87,7 +89,7 @@ void PytestController::write_results(const runner::TestLedger& ledger) {
     std::ofstream file(options_.pytest.folder + name, std::ios::binary);
     if (!stopped_ && !(file << text << std::flush)) {
       display_.print("quorate: cannot write to " + options_.pytest.folder + "\n");
-      stopped_ = TestExit::kInfrastructure;
+      stopped_ = TestExitCode::kInfrastructure;
     }
   }
 }
@@ -97,16 +99,16 @@ std::vector<std::string> PytestController::find_unconfirmed(const runner::TestLe
   if (stopped_ || ended_) {
     return {};
   }
-  runner::Process question;
+  runner::TestProcessSpec question;
   question.id = 1;
-  question.kind = runner::Kind::kPytest;
+  question.kind = runner::ProcessKind::kPytest;
   question.only_lists = true;
   machine_.start(question);
   wait([this] { return unconfirmed_.has_value(); });
   return std::exchange(unconfirmed_, {}).value_or(std::vector<std::string>());
 }
 
-std::optional<TestExit> PytestController::close(const runner::TestLedger& ledger) {
+std::optional<TestExitCode> PytestController::close(const runner::TestLedger& ledger) {
   write_results(ledger);
   machine_.quit();
   wait([] { return false; });
@@ -135,7 +137,7 @@ void PytestController::wait(const std::function<bool()>& is_done) {
       } else {
         display_.print("The run has reached its time limit.\n");
       }
-      stopped_ = is_interrupted ? TestExit::kInterrupted : TestExit::kDeadline;
+      stopped_ = is_interrupted ? TestExitCode::kInterrupted : TestExitCode::kDeadline;
     }
   }
 }
@@ -147,24 +149,24 @@ void PytestController::print_output() {
   }
 }
 
-using runner::Event;
+using runner::ProcessEvent;
 
-PytestLister::PytestLister(runner::ProcessPool& machine, const runner::Command& command,
+PytestLister::PytestLister(runner::ProcessPool& machine, const runner::LaunchSpec& command,
                            const TestOptions& options, const runner::HistoryStore& store)
     : machine_(machine), command_(command), options_(options), store_(store) {
   machine_.open_pytest(0, command_);
 }
 
-void PytestLister::handle_event(const Event& event) {
+void PytestLister::handle_event(const ProcessEvent& event) {
   switch (event.type) {
-    case Event::Type::kFiles: take_files(event.names); break;
-    case Event::Type::kResult:
+    case ProcessEvent::Type::kFiles: take_files(event.names); break;
+    case ProcessEvent::Type::kResult:
       (event.process == 0 ? results_ : problems_).emplace_back(event.name, event.report);
       break;
-    case Event::Type::kFound: take_tests(event); break;
-    case Event::Type::kComplete: ask(); break;
-    case Event::Type::kEnded:
-    case Event::Type::kReturned:
+    case ProcessEvent::Type::kFound: take_tests(event); break;
+    case ProcessEvent::Type::kComplete: ask(); break;
+    case ProcessEvent::Type::kEnded:
+    case ProcessEvent::Type::kReturned:
       if (!is_over()) {
         failure_ = event;
       }
@@ -194,8 +196,8 @@ void PytestLister::ask() {
     machine_.quit();
     return;
   }
-  runner::Process process;
-  process.kind = runner::Kind::kPytest;
+  runner::TestProcessSpec process;
+  process.kind = runner::ProcessKind::kPytest;
   process.command = command_;
   process.command.time_limit = {};
   process.file = files_[next_++];
@@ -205,7 +207,7 @@ void PytestLister::ask() {
   machine_.start(process);
 }
 
-void PytestLister::take_tests(const Event& event) {
+void PytestLister::take_tests(const ProcessEvent& event) {
   const std::string& file = files_[event.process - 1];
   is_listing_ = false;
   if (event.names.empty() && !problems_.empty()) {

@@ -24,20 +24,20 @@ namespace quorate::worker {
 class PytestController {
  public:
   struct Options {
-    runner::Command command;
+    runner::LaunchSpec command;
     runner::PytestOptions pytest;
     bool is_remote = false;  // the tests run on a cluster
     bool divides = false;    // the tests of a file may run in different processes
     Instant deadline = Instant::never();
     bool is_plain =
-        false;  // only prepare a run in a single pytest process (runner::SingleProcessRun)
+        false;  // only prepare a run in a single pytest process (runner::SingleProcessFallback)
   };
 
-  PytestController(Options options, runner::Signals& signals, ProgressDisplay& display);
+  PytestController(Options options, runner::SignalDescriptors& signals, ProgressDisplay& display);
 
   // Waits until pytest is configured. Returns an exit code if no tests will run, because the
   // command line is invalid or only asks for a listing.
-  [[nodiscard]] std::optional<TestExit> open();
+  [[nodiscard]] std::optional<TestExitCode> open();
   // Each pytest worker sends a log at the end of its session, with its test reports, warnings and
   // coverage data. This stores one such log for the final report.
   void add_log(std::string_view log) { logs_.append(log).append("\n"); }
@@ -48,7 +48,7 @@ class PytestController {
   [[nodiscard]] std::vector<std::string> find_unconfirmed(const runner::TestLedger& ledger);
   // Passes the results to pytest and waits until it has written its reports and run its final
   // checks. Returns an exit code if that was cut short, for example by a signal or the deadline.
-  [[nodiscard]] std::optional<TestExit> close(const runner::TestLedger& ledger);
+  [[nodiscard]] std::optional<TestExitCode> close(const runner::TestLedger& ledger);
 
   // Valid after open(): the environment variable ("NAME=value") that passes the prepared pytest
   // configuration to each worker process.
@@ -61,21 +61,21 @@ class PytestController {
 
  private:
   [[nodiscard]] runner::ProcessPoolOptions machine_options();
-  void handle_event(const runner::Event& event);
+  void handle_event(const runner::ProcessEvent& event);
   void write_results(const runner::TestLedger& ledger);
   void wait(const std::function<bool()>& is_done);
   void print_output();
 
   const Options options_;
-  runner::Signals& signals_;
+  runner::SignalDescriptors& signals_;
   ProgressDisplay& display_;
   std::string variable_;
   std::string root_;
   std::string logs_;
   std::string output_;
   std::optional<std::vector<std::string>> unconfirmed_;
-  std::optional<TestExit> stopped_;  // set by a signal, the deadline or a full disk
-  std::optional<runner::Event> ended_;
+  std::optional<TestExitCode> stopped_;  // set by a signal, the deadline or a full disk
+  std::optional<runner::ProcessEvent> ended_;
   std::optional<runner::AttemptReport> failure_;
   runner::ProcessPool machine_;
 };
@@ -85,10 +85,10 @@ class PytestController {
 class PytestLister {
  public:
   // Starts the process. `machine`, `options` and `store` must outlive the lister.
-  PytestLister(runner::ProcessPool& machine, const runner::Command& command,
+  PytestLister(runner::ProcessPool& machine, const runner::LaunchSpec& command,
                const TestOptions& options, const runner::HistoryStore& store);
 
-  void handle_event(const runner::Event& event);
+  void handle_event(const runner::ProcessEvent& event);
 
   // These two functions return what was found since the last call: the tasks to submit, and the
   // results that arose while collecting, such as an import error.
@@ -107,15 +107,15 @@ class PytestLister {
     return has_ended_ || (has_files_ && next_ == files_.size() && !is_listing_);
   }
   // Says how the pytest process exited, if it did so before it had collected all tests.
-  [[nodiscard]] const std::optional<runner::Event>& failure() const { return failure_; }
+  [[nodiscard]] const std::optional<runner::ProcessEvent>& failure() const { return failure_; }
 
  private:
   void take_files(const std::vector<std::string>& files);
-  void take_tests(const runner::Event& event);
+  void take_tests(const runner::ProcessEvent& event);
   void ask();
 
   runner::ProcessPool& machine_;
-  const runner::Command command_;
+  const runner::LaunchSpec command_;
   const TestOptions& options_;
   const runner::HistoryStore& store_;
   std::vector<std::string> files_;
@@ -127,7 +127,7 @@ class PytestLister {
   std::vector<std::pair<std::string, runner::AttemptReport>> problems_;
   std::vector<FleetTask> tasks_;
   std::vector<std::pair<std::string, runner::AttemptReport>> results_;
-  std::optional<runner::Event> failure_;
+  std::optional<runner::ProcessEvent> failure_;
 };
 
 }  // namespace quorate::worker

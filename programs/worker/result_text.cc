@@ -81,13 +81,13 @@ std::string unpack(std::string_view packed) {
   stream.next_in = bytes_of(packed.data());
   stream.avail_in = static_cast<uInt>(packed.size());
   std::string text;
-  int said = Z_OK;
-  while (said == Z_OK && text.size() < kUnpackedBytesMax) {
+  int zlib_code = Z_OK;
+  while (zlib_code == Z_OK && text.size() < kUnpackedBytesMax) {
     const size_t before = text.size();
     text.resize(before + kStepBytes);
     stream.next_out = bytes_of(text.data() + before);
     stream.avail_out = kStepBytes;
-    said = inflate(&stream, Z_NO_FLUSH);
+    zlib_code = inflate(&stream, Z_NO_FLUSH);
     text.resize(text.size() - stream.avail_out);
   }
   inflateEnd(&stream);

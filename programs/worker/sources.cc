@@ -11,7 +11,7 @@
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/ctest.h"
 #include "programs/runner/plan/run_verdict.h"
-#include "programs/runner/plan/schedule.h"
+#include "programs/runner/plan/test_scheduler.h"
 #include "programs/runner/programs.h"
 #include "programs/runner/pytest_monitor.h"
 
@@ -79,7 +79,7 @@ Result<runner::CtestOptions> ctest_options(const TestOptions& options) {
 }
 
 Result<DiscoveredTests> find_programs(const TestOptions& options, const std::string& folder) {
-  runner::ProgramOptions programs;
+  runner::TestProgramOptions programs;
   for (const std::string& word : options.words) {
     (word.starts_with("-") ? programs.arguments : programs.programs).push_back(word);
   }
@@ -108,7 +108,7 @@ Result<DiscoveredTests> find_list(const TestOptions& options) {
   return found;
 }
 
-Result<DiscoveredTests> find_suites(const runner::Adapter& adapter, const TestOptions& options,
+Result<DiscoveredTests> find_suites(const runner::ToolAdapter& adapter, const TestOptions& options,
                                     uint32_t parts) {
   if (options.time_limit != Duration()) {
     return Status(Code::kInvalidArgument, "--timeout does not work with " + options.tool +
@@ -218,7 +218,7 @@ std::vector<FileShard> chosen_parts(const std::vector<std::string>& files,
 
 Result<DiscoveredTests> find_tests(const TestOptions& options, const std::string& folder,
                                    uint32_t parts) {
-  if (const runner::Adapter* const adapter = runner::find_adapter(options.tool)) {
+  if (const runner::ToolAdapter* const adapter = runner::find_adapter(options.tool)) {
     return find_suites(*adapter, options, parts);
   }
   if (options.tool == "gtest") {
@@ -269,7 +269,7 @@ void prepare(DiscoveredTests& found, const TestOptions& options,
       const auto inner = names.lower_bound(name + "::");
       // Keep a test if it was selected by name. Keep a suite if it contains a selected test
       // ("SUITE::TEST"). For a tool such as go, keep everything, because the code that drives the
-      // tool (its Adapter) has already applied the selection.
+      // tool (its ToolAdapter) has already applied the selection.
       wanted[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
                    (!found.tests[at].command.adapter.empty() && inner != names.end() &&
                     inner->starts_with(name + "::"));
@@ -278,7 +278,7 @@ void prepare(DiscoveredTests& found, const TestOptions& options,
     wanted = runner::shard_of(found.tests, options.shard, options.shards);
   }
   found.tests = runner::select(std::move(found.tests), std::move(wanted));
-  for (runner::Test& test : found.tests) {
+  for (runner::TestSpec& test : found.tests) {
     const TestHistory* const history = store.find(suite, test.name);
     if (history != nullptr) {
       test.expected = history->mean;
@@ -295,7 +295,7 @@ void prepare(DiscoveredTests& found, const TestOptions& options,
   }
 }
 
-Result<runner::Command> pytest_command(const TestOptions& options, const std::string& folder) {
+Result<runner::LaunchSpec> pytest_command(const TestOptions& options, const std::string& folder) {
   const std::string name(runner::kPytestPluginName);
   for (const auto& [module, text] :
        {std::pair(runner::kPytestPluginName, runner::kPytestPlugin),
@@ -305,7 +305,7 @@ Result<runner::Command> pytest_command(const TestOptions& options, const std::st
       return Status(Code::kUnavailable, "cannot write to " + folder);
     }
   }
-  runner::Command command;
+  runner::LaunchSpec command;
   command.words =
       runner::joined(runner::joined(pytest_program(options), {"-p", name}), options.words);
   command.time_limit = options.time_limit;
@@ -313,7 +313,7 @@ Result<runner::Command> pytest_command(const TestOptions& options, const std::st
 }
 
 Result<DiscoveredTests> plan_plain_pytest(const TestOptions& options,
-                                          const runner::SingleProcessRun& plain) {
+                                          const runner::SingleProcessFallback& plain) {
   if (options.time_limit != Duration()) {
     return Status(Code::kInvalidArgument,
                   "--timeout does not work when all tests run in a single pytest process: use "
@@ -324,7 +324,7 @@ Result<DiscoveredTests> plan_plain_pytest(const TestOptions& options,
     words.push_back("--maxfail=" + std::to_string(options.failures_max));
   }
   std::error_code error;
-  runner::Test suite = runner::make_suite(
+  runner::TestSpec suite = runner::make_suite(
       runner::kPytestAdapter, std::string(runner::kPytestSession),
       {.words = {}, .folder = fs::current_path(error)}, runner::joined(words, options.words));
   suite.command.reports = runner::kReportFile;

@@ -34,11 +34,11 @@ void prepare(runner::DiscoveredTests& found, const TestOptions& options,
              const runner::HistoryStore& store);
 
 // Returns the command that starts a pytest worker. Writes the plugins into `folder`.
-[[nodiscard]] Result<runner::Command> pytest_command(const TestOptions& options,
-                                                     const std::string& folder);
+[[nodiscard]] Result<runner::LaunchSpec> pytest_command(const TestOptions& options,
+                                                        const std::string& folder);
 // Returns a plan with one command, which runs all tests in a single, ordinary pytest process.
 [[nodiscard]] Result<runner::DiscoveredTests> plan_plain_pytest(
-    const TestOptions& options, const runner::SingleProcessRun& plain);
+    const TestOptions& options, const runner::SingleProcessFallback& plain);
 
 // Returns the files that belong to the shard selected with --shard. The files are sorted first,
 // because a pytest plugin may shuffle them and all shards must agree on the partition.

@@ -54,29 +54,29 @@ std::optional<Duration> unless_zero(Duration duration) {
 
 // Parses an attempt ID. An invalid ID, as from a corrupt line of the worker's journal, yields the
 // attempt 0-0-0. That is harmless, because the cluster has no such attempt.
-verbs::Attempt attempt_named(const std::string& word) {
-  const Result<verbs::Attempt> attempt = verbs::Attempt::parse(word);
+verbs::AttemptId attempt_named(const std::string& word) {
+  const Result<verbs::AttemptId> attempt = verbs::AttemptId::parse(word);
   if (!attempt.ok()) {
-    return verbs::Attempt();
+    return verbs::AttemptId();
   }
   return *attempt;
 }
 
-std::vector<verbs::Attempt> attempts_named(const std::vector<std::string>& words) {
-  std::vector<verbs::Attempt> attempts;
+std::vector<verbs::AttemptId> attempts_named(const std::vector<std::string>& words) {
+  std::vector<verbs::AttemptId> attempts;
   std::ranges::transform(words, std::back_inserter(attempts), attempt_named);
   return attempts;
 }
 
-std::string word_of(const verbs::Attempt& attempt) {
-  if (attempt == verbs::Attempt()) {
+std::string word_of(const verbs::AttemptId& attempt) {
+  if (attempt == verbs::AttemptId()) {
     return "";
   }
   return text_of(attempt);
 }
 
-std::vector<verbs::Slots> declared_slots(const Slots& slots) {
-  std::vector<verbs::Slots> all;
+std::vector<verbs::ResourceAmount> declared_slots(const NamedResourceCounts& slots) {
+  std::vector<verbs::ResourceAmount> all;
   for (const auto& [name, count] : slots) {
     all.push_back({name, count});
   }
@@ -105,7 +105,7 @@ verbs::Submit::Task declared_task(const NewTask& task) {
 Result<LeasedTasks> leases_of(const Result<client::DecodedResponse<verbs::LeaseResult>>& response) {
   RETURN_IF_ERROR(response);
   LeasedTasks taken = {.leases = {}, .shared = {}, .last = response->last.value()};
-  for (const verbs::Lease& lease : response->tasks) {
+  for (const verbs::LeasedTask& lease : response->tasks) {
     taken.leases.push_back({text_of(lease.attempt), std::string(lease.name),
                             std::string(lease.payload), lease.tries, lease.time_limit});
   }
@@ -202,7 +202,7 @@ TaskClient::TaskClient(const client::Options& options, std::function<bool()> is_
 // detects duplicates. The requests LeaseTasks and Register are not idempotent, so their callers
 // override that default with `how`.
 template <class V>
-client::ResponseOrError<V> TaskClient::ask(const V& verb, client::Call how) {
+client::ResponseOrError<V> TaskClient::ask(const V& verb, client::HttpRequest how) {
   how.is_over = is_over_;
   return client::ask(client_, verb, std::move(how));
 }
@@ -216,7 +216,8 @@ client::ResponseOrError<V> TaskClient::wait(const V& verb, Duration wait) {
     waiting_ = std::make_unique<client::HttpClient>(std::move(options));
     waited_ = wait;
   }
-  const client::Call how = {.idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
+  const client::HttpRequest how = {
+      .idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
   client::ResponseOrError<V> response =
       client::ask(*waiting_, verb, how, client::waiting_for(wait));
   // After a failure, send the next poll to another node. The node that failed may be hanging with

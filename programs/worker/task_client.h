@@ -29,14 +29,14 @@ namespace quorate::worker {
 namespace verbs = service::task;
 
 // Named, countable resources that a worker offers and tasks require, such as {"gpu", 2}.
-using Slots = std::map<std::string, uint64_t>;
+using NamedResourceCounts = std::map<std::string, uint64_t>;
 
 struct WorkerOffer {
   std::string name;
   std::string pool = "default";
   uint64_t cpu = 1;
   uint64_t memory = 0;  // bytes; zero: no limit
-  Slots slots = {};
+  NamedResourceCounts slots = {};
   std::vector<std::string> labels = {};
   Duration lease = Duration::seconds(10);
   std::string address = {};  // host:port that serves the complete output of tasks
@@ -77,7 +77,7 @@ struct NewTask {
   std::string family = {};
   uint64_t cpu = 1;
   uint64_t memory = 0;
-  Slots slots = {};
+  NamedResourceCounts slots = {};
   std::vector<std::string> locks = {};
   std::vector<std::string> labels = {};
   bool is_alone = false;
@@ -172,14 +172,14 @@ class TaskClient {
   // Returns, for every task, the log indexes of its final lease and of its verdict. They let a
   // client verify that each result was counted exactly once. Fetches as many pages as needed.
   [[nodiscard]] Result<verbs::AuditPage> audit(const NewRun& run);
-  using SeeTest = std::function<void(const verbs::HistoryView& test)>;
+  using SeeTest = std::function<void(const verbs::TestHistoryView& test)>;
   [[nodiscard]] Status history(const std::string& pool, const std::string& suite, bool flaky,
                                const SeeTest& see);
 
  private:
   template <class V>
   [[nodiscard]] client::ResponseOrError<V> ask(const V& verb,
-                                               client::Call how = {.idempotent = true});
+                                               client::HttpRequest how = {.idempotent = true});
   template <class V>
   [[nodiscard]] client::ResponseOrError<V> wait(const V& verb, Duration wait);
   [[nodiscard]] Result<client::DecodedResponse<verbs::TaskView>> look_up(const NewRun& run,
@@ -199,7 +199,7 @@ class TaskClient {
 struct ResourceAmounts {
   uint64_t cpu = 1;
   uint64_t memory = 0;  // bytes
-  Slots slots = {};
+  NamedResourceCounts slots = {};
 };
 
 // Parses a resource list such as "cpu=2,memory=4g". `flag` is the name of the command-line option,

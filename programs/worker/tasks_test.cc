@@ -11,9 +11,9 @@
 
 #include "base/prng.h"
 #include "programs/runner/child.h"
-#include "programs/worker/bundle.h"
+#include "programs/worker/file_manifest.h"
 #include "programs/worker/file_sender.h"
-#include "programs/worker/live_output.h"
+#include "programs/worker/live_output_reader.h"
 #include "programs/worker/payload.h"
 #include "programs/worker/project.h"
 #include "programs/worker/result_text.h"
@@ -26,8 +26,8 @@ namespace {
 
 using runner::Outcome;
 
-runner::Command full_command() {
-  runner::Command command;
+runner::LaunchSpec full_command() {
+  runner::LaunchSpec command;
   command.words = {"./a b", "ü"};
   command.folder = "/src";
   command.environment = {"A=1", "B=x=y"};
@@ -40,14 +40,14 @@ runner::Command full_command() {
 }
 
 TEST(payload, round_trips_through_its_encoding) {
-  Payload payload;
+  TaskPayload payload;
   payload.command = payload.program = full_command();
   payload.case_name = "Suite.name";
   payload.resources = {{{"gpu", 2}, {"net", 1}}, {}};
   payload.separates_errors = true;
   payload.slots = 3;
   payload.retries = 2;
-  runner::Test test;
+  runner::TestSpec test;
   test.name = "a";
   test.command = full_command();
   test.slots = 2;
@@ -57,7 +57,7 @@ TEST(payload, round_trips_through_its_encoding) {
   payload.group = {test, test};
   payload.group[1].needs = {};
   payload.group[1].cleans_up = {0};
-  const Result<Payload> read = read_payload(to_json(payload));
+  const Result<TaskPayload> read = read_payload(to_json(payload));
   ASSERT_TRUE(read.ok()) << read.status().message();
   EXPECT_EQ(read->command, payload.command);
   EXPECT_EQ(read->program, payload.program);
@@ -68,7 +68,7 @@ TEST(payload, round_trips_through_its_encoding) {
 }
 
 TEST(payload, a_handwritten_payload_is_accepted) {
-  const Result<Payload> shell = read_payload(R"({"command": "make check | tail"})");
+  const Result<TaskPayload> shell = read_payload(R"({"command": "make check | tail"})");
   ASSERT_TRUE(shell.ok());
   EXPECT_EQ(shell->command.words, (std::vector<std::string>{"sh", "-c", "make check | tail"}));
   EXPECT_FALSE(shell->has_many_results());
@@ -124,7 +124,7 @@ TEST(packed_output, long_output_is_compressed_or_truncated_and_short_output_stay
 }
 
 TEST(records, outcomes_are_kept_when_the_output_is_too_large) {
-  std::vector<runner::LedgerRecord> records(3'000);
+  std::vector<runner::TestResultRecord> records(3'000);
   Prng prng(testing::seed(7));
   for (size_t at = 0; at < records.size(); ++at) {
     records[at].name = "test " + std::to_string(at);
@@ -137,7 +137,7 @@ TEST(records, outcomes_are_kept_when_the_output_is_too_large) {
   }
   const std::string packed = pack_records(records);
   EXPECT_LE(packed.size(), kPackedBytesMax);
-  const std::vector<runner::LedgerRecord> read = unpack_records(packed);
+  const std::vector<runner::TestResultRecord> read = unpack_records(packed);
   ASSERT_EQ(read.size(), records.size());
   EXPECT_EQ(read[2'999].name, "test 2999");
   EXPECT_TRUE(read[2'999].has_failed());
@@ -145,9 +145,10 @@ TEST(records, outcomes_are_kept_when_the_output_is_too_large) {
 }
 
 TEST(records, a_failure_keeps_its_output_when_the_results_exceed_the_size_limit) {
-  std::vector<runner::LedgerRecord> records(10'000, {"", std::vector<runner::Attempt>(1), true});
+  std::vector<runner::TestResultRecord> records(10'000,
+                                                {"", std::vector<runner::Attempt>(1), true});
   Prng prng(testing::seed(8));
-  for (runner::LedgerRecord& record : records) {
+  for (runner::TestResultRecord& record : records) {
     record.name = std::to_string(prng.between(0, INT64_MAX));
   }
   records.back().attempts[0].report = {Outcome::kFailed, {}, "why", "", "", "", "", 0};
@@ -155,7 +156,7 @@ TEST(records, a_failure_keeps_its_output_when_the_results_exceed_the_size_limit)
   const std::string packed = pack_records(records, &whole);
   EXPECT_TRUE(is_partial(packed));
   EXPECT_EQ(unpack_records(whole).size(), records.size());
-  const std::vector<runner::LedgerRecord> read = unpack_records(packed);
+  const std::vector<runner::TestResultRecord> read = unpack_records(packed);
   EXPECT_EQ(read.front().report().message, "why");
   EXPECT_FALSE(read.back().has_failed());
   EXPECT_TRUE(read.back().name.ends_with(" and " + std::to_string(records.size() - read.size()) +
@@ -163,13 +164,13 @@ TEST(records, a_failure_keeps_its_output_when_the_results_exceed_the_size_limit)
 }
 
 TEST(records, a_test_may_write_any_bytes) {
-  std::vector<runner::LedgerRecord> records(2);
-  for (runner::LedgerRecord& record : records) {
+  std::vector<runner::TestResultRecord> records(2);
+  for (runner::TestResultRecord& record : records) {
     record.name = "test \xff";
     record.is_done = true;
     record.attempts.emplace_back().report.output = "caf\xe9";
   }
-  const std::vector<runner::LedgerRecord> found = unpack_records(pack_records(records));
+  const std::vector<runner::TestResultRecord> found = unpack_records(pack_records(records));
   ASSERT_EQ(found.size(), 2u);
   EXPECT_EQ(found[1].name, records[1].name);
   EXPECT_EQ(found[1].attempts.at(0).report.output, "caf\xe9");
@@ -246,8 +247,8 @@ TEST(frames, stdout_and_stderr_are_separated_however_the_bytes_are_chunked) {
     OutputDemuxer frames;
     for (size_t at = 0; at < bytes.size(); at += piece) {
       frames.add(std::string_view(bytes).substr(at, piece),
-                 [&](runner::Stream stream, std::string_view part) {
-                   (stream == runner::Stream::kOutput ? out : errors) += part;
+                 [&](runner::StdStreamKind stream, std::string_view part) {
+                   (stream == runner::StdStreamKind::kOutput ? out : errors) += part;
                  });
     }
     EXPECT_EQ(out, "out!");
@@ -283,16 +284,16 @@ TEST(rest_of_output, task_output_resumes_at_the_offset_that_the_client_has_alrea
 }
 
 TEST(bundle, a_file_list_of_a_newer_format_is_refused) {
-  EXPECT_TRUE(read_bundle(to_json(Bundle())).ok());
+  EXPECT_TRUE(read_bundle(to_json(FileManifest())).ok());
   EXPECT_TRUE(read_bundle(R"({"format": 1, "roots": [], "files": []})").ok());
-  const Result<Bundle> newer = read_bundle(R"({"format": 2, "roots": [], "files": []})");
+  const Result<FileManifest> newer = read_bundle(R"({"format": 2, "roots": [], "files": []})");
   ASSERT_FALSE(newer.ok());
   EXPECT_NE(newer.status().message().find("upgrade the worker"), std::string::npos);
 }
 
 // Editors and builds may replace files while the project is being listed.
 TEST(project_files, a_deleted_file_does_not_count_towards_the_size) {
-  const BundleFile gone = describe("/no/such/file");
+  const ManifestFile gone = describe("/no/such/file");
   EXPECT_EQ(gone.size, 0u);
   EXPECT_TRUE(gone.link.empty() && gone.digest.empty()) << "list_project() leaves it out";
 }
@@ -314,7 +315,7 @@ TEST(project_files, a_folder_that_vanishes_does_not_hide_other_folders) {
     }
   });
   for (int round = 0; round < 50; ++round) {
-    const Result<Bundle> files = list_project({});
+    const Result<FileManifest> files = list_project({});
     EXPECT_TRUE(files.ok() && files->files.size() == 100) << round;
   }
   ends = true;
@@ -325,9 +326,9 @@ TEST(project_files, a_folder_that_vanishes_does_not_hide_other_folders) {
 
 TEST(file_sender, a_suspended_worker_does_not_block_file_transfers_to_other_workers) {
   const PskServer server([](const std::string&) { return "key"; });
-  const testing::Listener suspended;
-  const testing::Listener awake;
-  FileSender sender("key", [] { return Result<Bundle>(Bundle()); });
+  const testing::LoopbackListener suspended;
+  const testing::LoopbackListener awake;
+  FileSender sender("key", [] { return Result<FileManifest>(FileManifest()); });
   sender.serve(suspended.address, "3-1-50");
   const runner::Descriptor first(accept4(suspended.socket, nullptr, nullptr, SOCK_CLOEXEC));
   sender.serve(awake.address, "3-2-50");
@@ -340,9 +341,9 @@ TEST(file_sender, a_suspended_worker_does_not_block_file_transfers_to_other_work
 }
 
 TEST(file_sender, closing_file_transfers_waits_only_seconds_for_a_suspended_worker) {
-  const runner::Signals signals;  // blocks SIGPIPE, as in `quorate test`
-  const testing::Listener suspended;
-  FileSender sender("key", [] { return Result<Bundle>(Bundle()); });
+  const runner::SignalDescriptors signals;  // blocks SIGPIPE, as in `quorate test`
+  const testing::LoopbackListener suspended;
+  FileSender sender("key", [] { return Result<FileManifest>(FileManifest()); });
   sender.serve(suspended.address, "3-1-50");
   const auto began = std::chrono::steady_clock::now();
   EXPECT_TRUE(sender.end_sessions().errors.empty());
@@ -352,14 +353,15 @@ TEST(file_sender, closing_file_transfers_waits_only_seconds_for_a_suspended_work
 // A server that runs alongside the tests may write its log into the project.
 TEST(file_sender, a_growing_file_is_sent_with_the_size_it_had_when_listed) {
   const PskServer server([](const std::string&) { return "key"; });
-  const testing::Listener worker;
+  const testing::LoopbackListener worker;
   const std::string file = ::testing::TempDir() + "quorate_log_" + std::to_string(getpid());
   std::ofstream(file) << "12";
   const std::string digest = digest_of_file(file, 1);
   std::ofstream(file + ".1") << "1";
   EXPECT_EQ(digest, digest_of_file(file + ".1"));
   FileSender sender("key", [&] {
-    return Result<Bundle>(Bundle{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
+    return Result<FileManifest>(
+        FileManifest{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
   });
   sender.serve(worker.address, "3-1-50");
   const Result<PskStream> client =
@@ -377,13 +379,14 @@ TEST(file_sender, a_growing_file_is_sent_with_the_size_it_had_when_listed) {
 
 TEST(file_sender, rescans_the_files_after_a_worker_has_refused_one) {
   const PskServer server([](const std::string&) { return "key"; });
-  const testing::Listener worker;
+  const testing::LoopbackListener worker;
   const std::string file = ::testing::TempDir() + "quorate_file_sender";
   std::ofstream(file) << "1";
   int lists = 0;
   FileSender sender("key", [&] {
     const std::string digest = "digest" + std::to_string(++lists);
-    return Result<Bundle>(Bundle{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
+    return Result<FileManifest>(
+        FileManifest{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
   });
   sender.serve(worker.address, "3-1-50");
   for (const std::string digest : {"digest1", "digest2"}) {

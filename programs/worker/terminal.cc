@@ -85,7 +85,8 @@ constexpr Duration kReportEvery = Duration::seconds(30);
 
 }  // namespace
 
-ProgressDisplay::ProgressDisplay(const runner::Progress& run, Terminal& terminal, Instant now)
+ProgressDisplay::ProgressDisplay(const runner::RunProgressView& run, Terminal& terminal,
+                                 Instant now)
     : terminal_(terminal),
       tty_(terminal.info()),
       screen_(run, tty_, now),

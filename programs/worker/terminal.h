@@ -39,7 +39,7 @@ class Terminal {
 class ProgressDisplay {
  public:
   // `run` and `terminal` must outlive the display.
-  ProgressDisplay(const runner::Progress& run, Terminal& terminal, Instant now);
+  ProgressDisplay(const runner::RunProgressView& run, Terminal& terminal, Instant now);
 
   // Prints the opening line of the run.
   void open();

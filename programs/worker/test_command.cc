@@ -55,8 +55,8 @@ void print(const PastResult& result, bool with_output) {
 }  // namespace
 
 // quorate test results: prints the results of an earlier run in this directory.
-Result<TestExit> show_results(const runner::HistoryStore& store,
-                              const std::vector<std::string>& words) {
+Result<TestExitCode> show_results(const runner::HistoryStore& store,
+                                  const std::vector<std::string>& words) {
   std::string id;
   std::string view;
   for (const std::string& word : words) {
@@ -76,7 +76,7 @@ Result<TestExit> show_results(const runner::HistoryStore& store,
   RETURN_IF_ERROR(run);
   if (view == "--json") {  // print the path; DuckDB and jq can read the file directly
     std::cout << store.path_of_results(run->id) << "\n";
-    return TestExit::kPassed;
+    return TestExitCode::kPassed;
   }
   std::vector<PastResult> results = run->results;
   if (view == "--failed" || view == "--flaky") {
@@ -97,12 +97,12 @@ Result<TestExit> show_results(const runner::HistoryStore& store,
   for (const PastResult& result : results) {
     print(result, view == "--failed");
   }
-  return TestExit::kPassed;
+  return TestExitCode::kPassed;
 }
 
 // Implements `quorate test flaky`, which lists the tests that have failed and then passed on a
 // retry. With a cluster, it uses the cluster's history, which includes other people's runs.
-Result<TestExit> show_flaky(const runner::HistoryStore& store, const TestOptions& options) {
+Result<TestExitCode> show_flaky(const runner::HistoryStore& store, const TestOptions& options) {
   struct FlakyTest {
     std::string name;
     uint64_t flakes = 0;
@@ -113,7 +113,7 @@ Result<TestExit> show_flaky(const runner::HistoryStore& store, const TestOptions
   std::vector<FlakyTest> tests;
   for (const std::string& suite : store.suites()) {
     if (*cluster) {
-      const auto add = [&tests](const verbs::HistoryView& test) {
+      const auto add = [&tests](const verbs::TestHistoryView& test) {
         tests.push_back({std::string(test.name), test.flakes, std::max<uint64_t>(test.runs, 1)});
       };
       RETURN_IF_ERROR(TaskClient(**cluster).history(options.pool, cluster_suite(suite), true, add));
@@ -135,7 +135,7 @@ Result<TestExit> show_flaky(const runner::HistoryStore& store, const TestOptions
   if (tests.empty()) {
     std::cout << "No test has failed and then passed on a retry (--retries).\n";
   }
-  return TestExit::kPassed;
+  return TestExitCode::kPassed;
 }
 
 namespace {
@@ -193,9 +193,9 @@ std::string test_help() {
          std::string(kCodes);
 }
 
-int fail(TestExit exit, const std::string& text) {
+int fail(TestExitCode exit, const std::string& text) {
   std::cerr << "quorate: " << text << "\n";
-  if (exit == TestExit::kUsage) {
+  if (exit == TestExitCode::kUsage) {
     std::cerr << "See: quorate help test\n";
   }
   return static_cast<int>(exit);
@@ -204,12 +204,12 @@ int fail(TestExit exit, const std::string& text) {
 // Reports an error that happened before any test ran.
 int fail(const Status& status) {
   return fail(status.code() == Code::kInvalidArgument || status.code() == Code::kNotFound
-                  ? TestExit::kUsage
-                  : TestExit::kInfrastructure,
+                  ? TestExitCode::kUsage
+                  : TestExitCode::kInfrastructure,
               status.message());
 }
 
-int exit_code_of(const Result<TestExit>& result) {
+int exit_code_of(const Result<TestExitCode>& result) {
   if (!result.ok()) {
     return fail(result.status());
   }
@@ -217,11 +217,11 @@ int exit_code_of(const Result<TestExit>& result) {
 }
 
 int fail_without_tests(const TestOptions& options) {
-  return fail(TestExit::kUsage, options.shards > 1 && !options.only
-                                    ? "shard " + std::to_string(options.shard + 1) + "/" +
-                                          std::to_string(options.shards) +
-                                          " has no test; use fewer shards"
-                                    : options.tool + " found no tests");
+  return fail(TestExitCode::kUsage, options.shards > 1 && !options.only
+                                        ? "shard " + std::to_string(options.shard + 1) + "/" +
+                                              std::to_string(options.shards) +
+                                              " has no test; use fewer shards"
+                                        : options.tool + " found no tests");
 }
 
 // A temporary directory for the files of the run.
@@ -271,7 +271,7 @@ bool write_report(const std::string& path, const std::string& text) {
   return static_cast<bool>(file);
 }
 
-runner::LedgerRecord record_of(const runner::PastResult& result) {
+runner::TestResultRecord record_of(const runner::PastResult& result) {
   runner::AttemptReport report;
   report.outcome = runner::Outcome::kFailed;
   for (size_t number = 0; number < runner::kOutcomes; ++number) {
@@ -285,7 +285,7 @@ runner::LedgerRecord record_of(const runner::PastResult& result) {
   report.message = result.message;
   report.detail = result.detail;
   report.output = result.output;
-  runner::LedgerRecord record = {result.test, {{std::move(report), 0, {}}}, true};
+  runner::TestResultRecord record = {result.test, {{std::move(report), 0, {}}}, true};
   if (result.is_flaky) {
     record.attempts.insert(record.attempts.begin(), record.attempts.front());
     record.attempts.front().report.outcome = runner::Outcome::kFailed;
@@ -296,7 +296,7 @@ runner::LedgerRecord record_of(const runner::PastResult& result) {
 // For `quorate test rerun`: copies the results of the interrupted run into `records`, except for
 // tests that have a newer result. Prints the failures among the copied results, and returns true if
 // there are no such failures.
-bool recall(const TestOptions& options, std::vector<runner::LedgerRecord>& records) {
+bool recall(const TestOptions& options, std::vector<runner::TestResultRecord>& records) {
   std::map<std::string, size_t> newer;
   for (size_t at = 0; at < records.size(); ++at) {
     newer[records[at].name] = at;
@@ -330,7 +330,7 @@ runner::RunMetadata facts_of(const TestOptions& options, const HistoryStore& sto
 
 // Writes the requested reports and returns the exit code.
 int publish(const TestOptions& options, const runner::RunMetadata& facts,
-            const std::vector<runner::LedgerRecord>& records, TestExit exit) {
+            const std::vector<runner::TestResultRecord>& records, TestExitCode exit) {
   const auto write = [&](const std::string& path, const auto& format) {
     return path.empty() || write_report(path, format(facts, records));
   };
@@ -338,11 +338,12 @@ int publish(const TestOptions& options, const runner::RunMetadata& facts,
   bool written = write(options.json, runner::json_lines);
   written &= write(options.junit, runner::junit_xml);
   written &= write(options.html, runner::html_page);
-  return static_cast<int>(exit == TestExit::kPassed && !written ? TestExit::kInfrastructure : exit);
+  return static_cast<int>(exit == TestExitCode::kPassed && !written ? TestExitCode::kInfrastructure
+                                                                    : exit);
 }
 
-int finish(const runner::Progress& run, const DriverResult& driven, const TestOptions& options,
-           HistoryStore& store, const FleetRun& fleet = {}) {
+int finish(const runner::RunProgressView& run, const DriverResult& driven,
+           const TestOptions& options, HistoryStore& store, const FleetRunResult& fleet = {}) {
   runner::RunMetadata facts = facts_of(options, store);
   if (!fleet.name.empty()) {
     facts.machine = "the pool " + options.pool;
@@ -350,14 +351,15 @@ int finish(const runner::Progress& run, const DriverResult& driven, const TestOp
   facts.slots = run.slots();
   facts.began = driven.began;
   facts.duration = driven.duration;
-  std::vector<runner::LedgerRecord> records = run.ledger().records();
+  std::vector<runner::TestResultRecord> records = run.ledger().records();
   // The history of test durations and outcomes only helps later runs. So if it cannot be saved,
   // print the error but do not change the exit code.
   const Status learned = store.learn(suite_of(options), records);
   const bool has_passed_before = recall(options, records);
-  const bool seems_passed = std::ranges::all_of(
-      records, [](const runner::LedgerRecord& each) { return each.is_done && !each.has_failed(); });
-  if (options.tool == "pytest" && driven.exit != TestExit::kPassed && seems_passed) {
+  const bool seems_passed = std::ranges::all_of(records, [](const runner::TestResultRecord& each) {
+    return each.is_done && !each.has_failed();
+  });
+  if (options.tool == "pytest" && driven.exit != TestExitCode::kPassed && seems_passed) {
     // All tests passed, but pytest did not finish its end-of-session checks. Add a "not run" entry
     // for the session, so that the report and `quorate test rerun` treat the run as incomplete.
     records.push_back({std::string(runner::kPytestSession), {}, false});
@@ -377,8 +379,8 @@ int finish(const runner::Progress& run, const DriverResult& driven, const TestOp
       std::cerr << "quorate: " << each.message() << "\n";
     }
   }
-  const bool is_spoiled = driven.exit == TestExit::kPassed && !has_passed_before;
-  return publish(options, facts, records, is_spoiled ? TestExit::kFailed : driven.exit);
+  const bool is_spoiled = driven.exit == TestExitCode::kPassed && !has_passed_before;
+  return publish(options, facts, records, is_spoiled ? TestExitCode::kFailed : driven.exit);
 }
 
 // Runs the tests on the workers of a cluster.
@@ -390,14 +392,15 @@ int run_on_fleet(const TestOptions& options, HistoryStore& store, FleetOptions f
   fleet.project = std::move(*project);
   runner::RemoteRunTracker tracker;
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
-  const FleetRun run = drive_fleet(tracker, terminal, fleet);
+  const FleetRunResult run = drive_fleet(tracker, terminal, fleet);
   if (fleet.pytest && runner::find_plain_run(fleet.folder)) {
     return static_cast<int>(run.driven.exit);
   }
   const bool has_tests = !tracker.ledger().records().empty();
-  const bool was_stopped = run.driven.exit == TestExit::kInterrupted && has_tests;
-  const bool has_begun = run.driven.exit != TestExit::kUsage && (!run.name.empty() || was_stopped);
-  if (run.driven.has_ended && run.driven.exit == TestExit::kUsage) {
+  const bool was_stopped = run.driven.exit == TestExitCode::kInterrupted && has_tests;
+  const bool has_begun =
+      run.driven.exit != TestExitCode::kUsage && (!run.name.empty() || was_stopped);
+  if (run.driven.has_ended && run.driven.exit == TestExitCode::kUsage) {
     return fail_without_tests(options);
   }
   if (has_begun) {
@@ -408,14 +411,14 @@ int run_on_fleet(const TestOptions& options, HistoryStore& store, FleetOptions f
 
 int run_pytest(const TestOptions& options, HistoryStore& store, const std::string& folder,
                const std::optional<client::Options>& cluster) {
-  const Result<runner::Command> command = pytest_command(options, folder);
+  const Result<runner::LaunchSpec> command = pytest_command(options, folder);
   if (!command.ok()) {
     return fail(command.status());
   }
   if (cluster) {
     return run_on_fleet(options, store, {*cluster, options, store, folder, nullptr, *command});
   }
-  runner::Run run({options.slots, options.retries, options.failures_max, *command}, {});
+  runner::LocalRun run({options.slots, options.retries, options.failures_max, *command}, {});
   DriverOptions drive_options = {options.deadline, folder, *command,        !options.lazy,
                                  options.divides,  {},     options.is_plain};
   drive_options.on_files = [&](const std::vector<std::string>& files) {
@@ -428,8 +431,8 @@ int run_pytest(const TestOptions& options, HistoryStore& store, const std::strin
   if (runner::find_plain_run(folder)) {
     return static_cast<int>(driven.exit);
   }
-  const bool has_begun = driven.has_ended || (driven.exit != TestExit::kUsage &&
-                                              driven.exit != TestExit::kInfrastructure);
+  const bool has_begun = driven.has_ended || (driven.exit != TestExitCode::kUsage &&
+                                              driven.exit != TestExitCode::kInfrastructure);
   const bool has_results = !run.ledger().records().empty();
   if (driven.has_ended && !has_results) {
     return fail_without_tests(options);
@@ -455,7 +458,7 @@ uint32_t count_parts(const TestOptions& options, const std::optional<client::Opt
 
 int run_found(const TestOptions& options, HistoryStore& store, const std::string& folder,
               const std::optional<client::Options>& cluster,
-              const std::optional<runner::SingleProcessRun>& plain) {
+              const std::optional<runner::SingleProcessFallback>& plain) {
   Result<DiscoveredTests> found = plain
                                       ? plan_plain_pytest(options, *plain)
                                       : find_tests(options, folder, count_parts(options, cluster));
@@ -466,7 +469,7 @@ int run_found(const TestOptions& options, HistoryStore& store, const std::string
     std::cerr << "quorate: " << warning << "\n";
   }
   if (found->tests.empty()) {
-    return fail(TestExit::kUsage, options.tool + " found no tests");
+    return fail(TestExitCode::kUsage, options.tool + " found no tests");
   }
   prepare(*found, options, store);
   if (cluster) {
@@ -474,12 +477,12 @@ int run_found(const TestOptions& options, HistoryStore& store, const std::string
         options, store,
         {*cluster, options, store, folder, &*found, {}, {}, plain ? plain->root : ""});
   }
-  runner::Run run({options.slots, options.retries, options.failures_max, {}},
-                  std::move(found->resources));
+  runner::LocalRun run({options.slots, options.retries, options.failures_max, {}},
+                       std::move(found->resources));
   for (auto& [family, program] : found->programs) {
     run.add_program(family, std::move(program));
   }
-  for (runner::Test& test : found->tests) {
+  for (runner::TestSpec& test : found->tests) {
     run.add_test(std::move(test));
   }
   const Status begun = run.begin();
@@ -489,7 +492,7 @@ int run_found(const TestOptions& options, HistoryStore& store, const std::string
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const DriverResult driven =
       drive(run, terminal, {options.deadline, folder, {}, false, false, {}});
-  if (driven.has_ended && driven.exit == TestExit::kUsage) {
+  if (driven.has_ended && driven.exit == TestExitCode::kUsage) {
     return fail_without_tests(options);
   }
   return finish(run, driven, options, store);
@@ -498,7 +501,7 @@ int run_found(const TestOptions& options, HistoryStore& store, const std::string
 int run_tool(const TestOptions& options, HistoryStore& store) {
   const ScratchFolder scratch;
   if (scratch.path().empty()) {
-    return fail(TestExit::kInfrastructure, "cannot make a temporary folder");
+    return fail(TestExitCode::kInfrastructure, "cannot make a temporary folder");
   }
   const Result<std::optional<client::Options>> cluster = cluster_of(options);
   if (!cluster.ok()) {
@@ -508,9 +511,9 @@ int run_tool(const TestOptions& options, HistoryStore& store) {
     return run_found(options, store, scratch.path(), *cluster, std::nullopt);
   }
   const int code = run_pytest(options, store, scratch.path(), *cluster);
-  const std::optional<runner::SingleProcessRun> plain = runner::find_plain_run(scratch.path());
-  if (!plain || code == static_cast<int>(TestExit::kInterrupted) ||
-      code == static_cast<int>(TestExit::kDeadline)) {
+  const std::optional<runner::SingleProcessFallback> plain = runner::find_plain_run(scratch.path());
+  if (!plain || code == static_cast<int>(TestExitCode::kInterrupted) ||
+      code == static_cast<int>(TestExitCode::kDeadline)) {
     return code;
   }
   if (!plain->reason.empty()) {
@@ -568,15 +571,16 @@ int run_chosen(TestOptions options, HistoryStore& store) {
     (options.json == "-" ? std::cerr : std::cout)
         << (options.last_failed ? "No test failed in that run.\n"
                                 : "Nothing to rerun: every test of that run has a result.\n");
-    std::vector<runner::LedgerRecord> records;
-    const TestExit exit = recall(options, records) ? TestExit::kPassed : TestExit::kFailed;
+    std::vector<runner::TestResultRecord> records;
+    const TestExitCode exit =
+        recall(options, records) ? TestExitCode::kPassed : TestExitCode::kFailed;
     if (options.last_failed) {
       return static_cast<int>(exit);
     }
     return publish(options, facts_of(options, store), records, exit);
   }
   const int code = run_tool(options, store);
-  const runner::Adapter* const adapter = runner::find_adapter(options.tool);
+  const runner::ToolAdapter* const adapter = runner::find_adapter(options.tool);
   if (code != 0 || adapter == nullptr || !adapter->hides_failures || !has_chosen_groups(options)) {
     return code;
   }
@@ -630,7 +634,7 @@ int run_again(HistoryStore& store, const Words& words, bool only_failed) {
 
 int run_named(HistoryStore& store, const std::string& tool, const Words& words) {
   std::vector<std::string_view> names = {"ctest", "gtest", "pytest", "list"};
-  for (const runner::Adapter* const adapter : runner::adapters()) {
+  for (const runner::ToolAdapter* const adapter : runner::adapters()) {
     if (adapter->plan != nullptr) {
       names.push_back(adapter->name);
     }
@@ -638,7 +642,7 @@ int run_named(HistoryStore& store, const std::string& tool, const Words& words) 
   if (!runner::is_among(tool, names)) {
     names.insert(names.end(), {"results", "rerun", "flaky", "audit", "output"});
     const std::string_view meant = closest(tool, names);
-    return fail(TestExit::kUsage,
+    return fail(TestExitCode::kUsage,
                 "no such command: test " + tool +
                     (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
   }
@@ -658,12 +662,12 @@ int run_recognised(HistoryStore& store, Words flags) {
     std::cerr << test_help()
               << "\nquorate: cannot detect the test tool from the files in this folder.\n"
                  "Name the tool, for example: quorate test pytest\n";
-    return static_cast<int>(TestExit::kUsage);
+    return static_cast<int>(TestExitCode::kUsage);
   }
   const Result<TestOptions> own = parse_test_options(found->front(), flags);
   if (own.ok() && !own->words.empty()) {
     return fail(
-        TestExit::kUsage,
+        TestExitCode::kUsage,
         "name the test tool, as in 'quorate test TOOL', before the argument " + own->words.front());
   }
   std::cerr << "quorate: running 'quorate test";
@@ -679,7 +683,7 @@ int run_test_command(const Words& words) {
   if ((!words.empty() && (words[0] == "help" || words[0] == "-h")) ||
       std::find(words.begin(), words.end(), "--help") != words.end()) {
     std::cout << test_help();
-    return static_cast<int>(TestExit::kPassed);
+    return static_cast<int>(TestExitCode::kPassed);
   }
   HistoryStore store(HistoryStore::user_cache(), fs::current_path().string());
   if (words.empty() ||

@@ -24,8 +24,8 @@
 #include "programs/runner/plan/test.h"
 #include "programs/runner/process_pool.h"
 #include "programs/runner/pytest_monitor.h"
+#include "programs/worker/assigned_batch.h"
 #include "programs/worker/inputs.h"
-#include "programs/worker/job.h"
 #include "programs/worker/link.h"
 #include "programs/worker/output_server.h"
 #include "programs/worker/payload.h"
@@ -164,14 +164,15 @@ std::string one_per_line(const std::vector<std::string>& texts) {
 
 // Returns the command that runs kSetupScript on the uploaded files of a run. `cache` is a directory
 // of the worker, which need not exist yet.
-runner::Command setup_command(const RunPayload& shared, const UploadedInputs::LookupResult& files,
-                              const std::string& cache) {
+runner::LaunchSpec setup_command(const RunPayload& shared,
+                                 const UploadedInputs::LookupResult& files,
+                                 const std::string& cache) {
   const SetupCommand& setup = shared.setup;
   const auto place = std::find_if(
       files.places.begin(), files.places.end(),
       [&](const MountPoint& each) { return (setup.folder + "/").starts_with(each.path + "/"); });
   const std::string top = place == files.places.end() ? setup.folder : place->path;
-  runner::Command command;
+  runner::LaunchSpec command;
   // The directory is part of the cache key, because a Python virtual environment embeds its own
   // path.
   command.words = {"sh",
@@ -193,10 +194,10 @@ runner::Command setup_command(const RunPayload& shared, const UploadedInputs::Lo
 namespace {
 
 namespace fs = std::filesystem;
-using runner::Event;
-using runner::FixtureTeardown;
-using runner::Process;
+using runner::ProcessEvent;
 using runner::ProcessPool;
+using runner::TeardownScope;
+using runner::TestProcessSpec;
 
 // Time between SIGINT and SIGKILL for the processes of a cancelled task.
 constexpr Duration kGrace = Duration::seconds(3);
@@ -213,13 +214,13 @@ constexpr std::string_view kRunOfPytest = "quorate-";
 constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
 // Tasks that are waiting for the client's files or for the setup command.
-struct WaitingJob {
+struct WaitingBatch {
   RunPayload shared;
   std::vector<Lease> leases;
 };
 
-struct ActiveJob {
-  std::unique_ptr<Job> job;
+struct ActiveBatch {
+  std::unique_ptr<AssignedBatch> job;
   // The files that the client has uploaded. `files.words` is the command prefix that enters their
   // mount namespace. The prefix is empty if the worker shares the client's filesystem.
   UploadedInputs::LookupResult files;
@@ -236,7 +237,7 @@ struct ActiveSetup {
 
 // Records which job a process belongs to. `batch` identifies the job. Each job numbers its own
 // processes, so `number` differs from the process's worker-wide ID.
-struct ProcessOfJob {
+struct ProcessOwner {
   std::string batch;
   uint32_t number = 0;
   uint32_t slot = 0;
@@ -254,7 +255,7 @@ struct PytestSlot {
 };
 
 // The task outputs, uploaded files and pytest sessions. Both Worker and OutputServer use them.
-struct WorkerFiles {
+struct WorkerStores {
   OutputStore& outputs;
   UploadedInputs& inputs;
   PytestSessions& sessions;
@@ -262,8 +263,8 @@ struct WorkerFiles {
 
 class Worker {
  public:
-  Worker(const WorkerOptions& options, const runner::Signals& signals, const WorkerFiles& files,
-         AttemptJournal journal, const std::string& mark)
+  Worker(const WorkerOptions& options, const runner::SignalDescriptors& signals,
+         const WorkerStores& files, AttemptJournal journal, const std::string& mark)
       : options_(options),
         outputs_(files.outputs),
         inputs_(files.inputs),
@@ -271,7 +272,7 @@ class Worker {
         signals_(signals),
         resources_(options.resources),
         wake_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
-        machine_(machine_options(mark), [this](const Event& event) { take_event(event); }),
+        machine_(machine_options(mark), [this](const ProcessEvent& event) { take_event(event); }),
         link_(options.client, options.offer, std::move(journal), wake_.get(), options.log) {}
 
   Status run() {
@@ -283,7 +284,7 @@ class Worker {
       for (auto& [batch, active] : jobs_) {
         advance(active);
       }
-      machine_.end_fixtures(FixtureTeardown::kNotOfSession);
+      machine_.end_fixtures(TeardownScope::kNotOfSession);
       end_jobs();
       end_idle_pytest();
       take_signals();
@@ -316,7 +317,8 @@ class Worker {
     // Kill daemons that tasks leave behind; they would accumulate on a long-running worker.
     machine.ends_daemons = true;
     machine.wake = wake_.get();
-    machine.on_output = [this](uint32_t process, runner::Stream stream, std::string_view bytes) {
+    machine.on_output = [this](uint32_t process, runner::StdStreamKind stream,
+                               std::string_view bytes) {
       const auto found = processes_.find(process);
       if (found != processes_.end()) {
         outputs_.write(found->second.batch, stream, bytes);
@@ -338,7 +340,7 @@ class Worker {
   void handle_updates() {
     uint64_t count = 0;
     (void)!read(wake_.get(), &count, sizeof(count));
-    LinkUpdates updates = link_.drain_updates();
+    AssignmentUpdates updates = link_.drain_updates();
     for (LeasedTasks& taken : updates.taken) {
       std::map<std::string, std::vector<Lease>> batches;
       for (Lease& lease : taken.leases) {
@@ -380,8 +382,8 @@ class Worker {
   }
 
   void start_waiting() {
-    std::vector<WaitingJob> still;
-    for (WaitingJob& each : std::exchange(waiting_, {})) {
+    std::vector<WaitingBatch> still;
+    for (WaitingBatch& each : std::exchange(waiting_, {})) {
       const std::string run = run_of(each.leases.front().attempt);
       UploadedInputs::LookupResult files = inputs_.find(run, each.shared.key);
       const bool is_ready = files.state == UploadedInputs::State::kReady;
@@ -412,7 +414,7 @@ class Worker {
     const auto [setup, is_new] =
         setups_.try_emplace(run, ActiveSetup{last_process_ + 1, free_slot()});
     if (is_new) {
-      Process process;
+      TestProcessSpec process;
       process.id = ++last_process_;
       process.slot = setup->second.slot;
       process.names = {"set-up"};
@@ -460,18 +462,18 @@ class Worker {
   void start_job(const RunPayload& shared, std::vector<Lease> leases,
                  UploadedInputs::LookupResult files) {
     link_.begin(attempts_of(leases));
-    ActiveJob active;
+    ActiveBatch active;
     active.files = std::move(files);
-    active.job =
-        std::make_unique<Job>(shared, std::move(leases),
-                              std::vector<std::string>{"QUORATE_WORKER=" + options_.offer.name});
+    active.job = std::make_unique<AssignedBatch>(
+        shared, std::move(leases),
+        std::vector<std::string>{"QUORATE_WORKER=" + options_.offer.name});
     outputs_.open(active.job->batch(), shared.key, active.job->separates_errors());
     const std::string batch = active.job->batch();
     jobs_.insert_or_assign(batch, std::move(active));
   }
 
-  void advance(ActiveJob& active) {
-    Job& job = *active.job;
+  void advance(ActiveBatch& active) {
+    AssignedBatch& job = *active.job;
     if (job.defect()) {
       leave_run(job.shared(), job.give_up(), *job.defect());
     }
@@ -485,7 +487,7 @@ class Worker {
       }
       active.resources = taken.value_or(std::vector<runner::GroupAllocation>());
     }
-    while (std::optional<Process> process = job.next_process()) {
+    while (std::optional<TestProcessSpec> process = job.next_process()) {
       if (!active.resources.empty()) {
         const std::vector<std::string> lines = runner::resource_environment(active.resources);
         process->command.environment.insert(process->command.environment.end(), lines.begin(),
@@ -516,7 +518,7 @@ class Worker {
   // Wraps the command so that it runs in the mount namespace that contains the client's files.
   // Clears `command.folder` and `command.required_files`, because the process launcher
   // (ProcessPool) would look for those paths outside the namespace, where they do not exist.
-  static void enter_view(const std::vector<std::string>& enter, runner::Command& command) {
+  static void enter_view(const std::vector<std::string>& enter, runner::LaunchSpec& command) {
     std::vector<std::string> words = enter;
     words.push_back(std::exchange(command.folder, ""));
     words.insert(words.end(), command.words.begin(), command.words.end());
@@ -524,9 +526,9 @@ class Worker {
     command.required_files.clear();
   }
 
-  void start(const Job& job, Process process) {
+  void start(const AssignedBatch& job, TestProcessSpec process) {
     const uint32_t number = std::exchange(process.id, ++last_process_);
-    const bool is_pytest = process.kind == runner::Kind::kPytest;
+    const bool is_pytest = process.kind == runner::ProcessKind::kPytest;
     if (is_pytest) {
       process.slot = pytest_slot(job.run_number());
     } else {
@@ -568,10 +570,11 @@ class Worker {
     return slot;
   }
 
-  void take_event(Event event) {
+  void take_event(ProcessEvent event) {
     // Store the report of a setup command that has ended. Only the first such report counts.
     for (auto& [run, setup] : setups_) {
-      const bool is_end = event.type == Event::Type::kResult || event.type == Event::Type::kEnded;
+      const bool is_end =
+          event.type == ProcessEvent::Type::kResult || event.type == ProcessEvent::Type::kEnded;
       if (setup.process == event.process && is_end && !setup.report) {
         setup.report = event.report;
       }
@@ -587,9 +590,9 @@ class Worker {
     }
     const uint32_t slot = found->second.slot;
     event.process = found->second.number;
-    const bool is_over = event.type == Event::Type::kEnded ||
-                         event.type == Event::Type::kComplete ||
-                         event.type == Event::Type::kReturned;
+    const bool is_over = event.type == ProcessEvent::Type::kEnded ||
+                         event.type == ProcessEvent::Type::kComplete ||
+                         event.type == ProcessEvent::Type::kReturned;
     found->second.is_running = !is_over;
     if (is_over && pytests_.contains(slot)) {
       pytests_[slot].is_busy = false;
@@ -598,13 +601,14 @@ class Worker {
     job->second.job->handle(event);
   }
 
-  void take_event_of_session(const std::string& run, const Event& event) {
-    if (event.type == Event::Type::kLog) {
+  void take_event_of_session(const std::string& run, const ProcessEvent& event) {
+    if (event.type == ProcessEvent::Type::kLog) {
       sessions_.add_log(run, event.name);
       return;
     }
-    const std::optional<runner::AttemptReport> failure =
-        event.type == Event::Type::kResult ? event.report : runner::failure_of_session(event);
+    const std::optional<runner::AttemptReport> failure = event.type == ProcessEvent::Type::kResult
+                                                             ? event.report
+                                                             : runner::failure_of_session(event);
     if (failure) {
       sessions_.add_error(
           run, failure->message + " (on " + options_.offer.name + ")\n" + failure->output);
@@ -673,13 +677,13 @@ class Worker {
   // Handles an attempt that the cluster has cancelled. A job may contain several attempts, so its
   // processes are stopped only once all of them are finished or cancelled.
   void stop(const std::string& attempt) {
-    for (WaitingJob& each : waiting_) {
+    for (WaitingBatch& each : waiting_) {
       if (std::erase_if(each.leases,
                         [&attempt](const auto& lease) { return lease.attempt == attempt; }) > 0) {
         link_.confirm_stop({attempt});
       }
     }
-    std::erase_if(waiting_, [](const WaitingJob& each) { return each.leases.empty(); });
+    std::erase_if(waiting_, [](const WaitingBatch& each) { return each.leases.empty(); });
     const auto found = jobs_.find(runner::batch_of(attempt));
     if (found == jobs_.end() || !found->second.job->forget(attempt) ||
         found->second.kill_at != Instant::never()) {
@@ -727,13 +731,13 @@ class Worker {
   OutputStore& outputs_;
   UploadedInputs& inputs_;
   PytestSessions& sessions_;
-  const runner::Signals& signals_;
-  runner::Resources resources_;
+  const runner::SignalDescriptors& signals_;
+  runner::ResourcePool resources_;
   const runner::Descriptor wake_;
-  std::vector<WaitingJob> waiting_;
-  std::map<std::string, ActiveJob> jobs_;      // by Job::batch()
+  std::vector<WaitingBatch> waiting_;
+  std::map<std::string, ActiveBatch> jobs_;    // by AssignedBatch::batch()
   std::map<std::string, ActiveSetup> setups_;  // by run number
-  std::map<uint32_t, ProcessOfJob> processes_;
+  std::map<uint32_t, ProcessOwner> processes_;
   std::map<uint32_t, PytestSlot> pytests_;  // by slot
   uint32_t last_process_ = 0;
   bool drains_ = false;
@@ -758,7 +762,8 @@ Status run_worker(WorkerOptions options) {
   const std::string mark = std::string(kMark) + client::new_idempotency_key();
   const Result<OrphanKiller> guard = OrphanKiller::start(mark);
   RETURN_IF_ERROR(guard);
-  const runner::Signals signals;  // must precede all threads, which inherit its signal mask
+  const runner::SignalDescriptors
+      signals;  // must precede all threads, which inherit its signal mask
   RETURN_IF_ERROR(write_plugin(options.folder));
   Result<AttemptJournal> journal = AttemptJournal::open(options.folder + "/journal");
   RETURN_IF_ERROR(journal);

@@ -5,7 +5,7 @@
 // node. Its parts are:
 //
 //   ClusterLink   communicates with the cluster
-//   Job           turns leased tasks into processes, and their exits into results
+//   AssignedBatch turns leased tasks into processes, and their exits into results
 //   ProcessPool   runs the processes (programs/runner)
 //   OutputStore   stores their output, which OutputServer serves
 //   OrphanKiller  kills them all if the worker is killed
@@ -15,7 +15,7 @@
 #include <functional>
 #include <string>
 
-#include "programs/runner/plan/resources.h"
+#include "programs/runner/plan/resource_pool.h"
 #include "programs/worker/task_client.h"
 
 namespace quorate::worker {
@@ -25,7 +25,7 @@ struct WorkerOptions {
   WorkerOffer offer;  // run_worker() sets the address
   // The worker's resources by ID, such as GPU 0 and GPU 1, whereas offer.slots has only their
   // number. They are allocated to CTest tests that declare RESOURCE_GROUPS.
-  runner::Resources resources;
+  runner::ResourcePool resources;
   std::string folder;  // state directory; must not be shared with another process
   std::string listen;  // host:port that serves task output; empty: automatic
   uint64_t output_bytes_max = uint64_t{1} << 30U;

@@ -23,7 +23,7 @@ namespace {
 
 namespace fs = std::filesystem;
 
-constexpr cli::Flag kWorkerFlags[] = {
+constexpr cli::FlagSpec kWorkerFlags[] = {
     {"--pool", "POOL", "the pool to join (default: 'default')"},
     {"--name", "NAME", "name of the worker (default: the host name)"},
     {"--cpu", "N", "CPUs available to tasks (default: all)"},
@@ -133,7 +133,7 @@ Status read_slots(const cli::Arguments& arguments, WorkerOptions& options) {
   return Status::success();
 }
 
-Result<WorkerOptions> worker_options(const cli::Session& session) {
+Result<WorkerOptions> worker_options(const cli::CommandContext& session) {
   const cli::Arguments& arguments = session.arguments();
   WorkerOptions options;
   options.client = session.client_options();
@@ -163,7 +163,7 @@ void add_labels(const cli::Arguments& arguments, WorkerOffer& offer) {
   }
 }
 
-cli::ExitCode run_worker_command(cli::Session& session) {
+cli::ExitCode run_worker_command(cli::CommandContext& session) {
   Result<WorkerOptions> options = worker_options(session);
   if (!options.ok()) {
     return session.usage_error(options.status().message());
@@ -194,9 +194,9 @@ cli::ExitCode run_worker_command(cli::Session& session) {
 
 namespace quorate::cli {
 
-std::span<const Flag> worker_flags() { return worker::kWorkerFlags; }
+std::span<const FlagSpec> worker_flags() { return worker::kWorkerFlags; }
 
-ExitCode worker_main(const std::vector<std::string>& words, Io& io) {
+ExitCode worker_main(const std::vector<std::string>& words, ConsoleIo& io) {
   client::hide_environment();
   static constexpr Command kCommand = {"worker",
                                        "",

@@ -9,9 +9,9 @@
 #include <fstream>
 #include <tuple>
 
-#include "programs/worker/bundle.h"
+#include "programs/worker/assigned_batch.h"
+#include "programs/worker/file_manifest.h"
 #include "programs/worker/inputs.h"
-#include "programs/worker/job.h"
 #include "programs/worker/link.h"
 #include "programs/worker/output_store.h"
 #include "programs/worker/result_text.h"
@@ -19,10 +19,10 @@
 namespace quorate::worker {
 namespace {
 
-using runner::Event;
-using runner::Kind;
 using runner::Outcome;
-using runner::Process;
+using runner::ProcessEvent;
+using runner::ProcessKind;
+using runner::TestProcessSpec;
 
 Lease lease(int task, const std::string& payload) {
   return {"3-" + std::to_string(task) + "-50", "test " + std::to_string(task), payload, 0, {}};
@@ -34,17 +34,17 @@ Lease gtest_case(int task) {
 }
 
 // Ends a process after it has reported these tests.
-void finish(Job& job, const Process& process, const std::vector<std::string>& passed,
-            const std::string& crashed = "") {
+void finish(AssignedBatch& job, const TestProcessSpec& process,
+            const std::vector<std::string>& passed, const std::string& crashed = "") {
   const Instant now = Instant() + Duration::seconds(5);
-  job.handle({Event::Type::kBegun, process.id, now});
+  job.handle({ProcessEvent::Type::kBegun, process.id, now});
   for (const std::string& name : passed) {
-    job.handle({Event::Type::kStarted, process.id, now, name});
-    job.handle({Event::Type::kResult, process.id, now, name});
+    job.handle({ProcessEvent::Type::kStarted, process.id, now, name});
+    job.handle({ProcessEvent::Type::kResult, process.id, now, name});
   }
-  Event end = {Event::Type::kEnded, process.id, now};
+  ProcessEvent end = {ProcessEvent::Type::kEnded, process.id, now};
   if (!crashed.empty()) {
-    job.handle({Event::Type::kStarted, process.id, now, crashed});
+    job.handle({ProcessEvent::Type::kStarted, process.id, now, crashed});
     end.ending.signal = 11;
   }
   job.handle(end);
@@ -59,15 +59,15 @@ std::string outcomes(const std::vector<TaskResult>& results) {
 }
 
 TEST(job, a_crash_in_a_batch_fails_only_the_running_test_and_the_remaining_tests_still_run) {
-  Job job({}, {gtest_case(1), gtest_case(2), gtest_case(3)}, {});
-  const std::optional<Process> first = job.next_process();
-  ASSERT_TRUE(first && first->kind == Kind::kGtest);
+  AssignedBatch job({}, {gtest_case(1), gtest_case(2), gtest_case(3)}, {});
+  const std::optional<TestProcessSpec> first = job.next_process();
+  ASSERT_TRUE(first && first->kind == ProcessKind::kGtest);
   EXPECT_EQ(first->names, (std::vector<std::string>{"s.t1", "s.t2", "s.t3"}));
   EXPECT_FALSE(job.next_process());
   finish(job, *first, {"s.t1"}, "s.t2");
   EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 passed; 3-2-50 crashed; ");
   EXPECT_FALSE(job.is_over());
-  const std::optional<Process> rest = job.next_process();
+  const std::optional<TestProcessSpec> rest = job.next_process();
   ASSERT_TRUE(rest);
   EXPECT_EQ(rest->names, std::vector<std::string>{"s.t3"});
   finish(job, *rest, {"s.t3"});
@@ -77,9 +77,9 @@ TEST(job, a_crash_in_a_batch_fails_only_the_running_test_and_the_remaining_tests
 }
 
 TEST(job, a_malformed_payload_fails_only_its_own_task) {
-  Job job({}, {lease(1, "make"), lease(2, R"({"command": ["true"]})")}, {});
-  const std::optional<Process> process = job.next_process();
-  ASSERT_TRUE(process && process->kind == Kind::kCommand);
+  AssignedBatch job({}, {lease(1, "make"), lease(2, R"({"command": ["true"]})")}, {});
+  const std::optional<TestProcessSpec> process = job.next_process();
+  ASSERT_TRUE(process && process->kind == ProcessKind::kCommand);
   finish(job, *process, {""});
   const std::vector<TaskResult> results = job.take_results({}, 7);
   EXPECT_EQ(outcomes(results), "3-1-50 failed; 3-2-50 passed; ");
@@ -89,16 +89,16 @@ TEST(job, a_malformed_payload_fails_only_its_own_task) {
 
 // One way in which a command's process can end.
 struct End {
-  std::optional<Outcome> result;    // empty if the process reports no result
-  Outcome said = Outcome::kPassed;  // the outcome in the kEnded event
+  std::optional<Outcome> result;                // empty if the process reports no result
+  Outcome reported_outcome = Outcome::kPassed;  // the outcome in the kEnded event
   runner::ProcessExit ending = {};
 };
 
-TaskResult result_of_first(Job job, const End& end) {
+TaskResult result_of_first(AssignedBatch job, const End& end) {
   const Instant now = Instant() + Duration::seconds(5);
   const uint32_t id = job.next_process().value().id;
   if (end.result) {
-    Event result = {Event::Type::kResult, id, now};
+    ProcessEvent result = {ProcessEvent::Type::kResult, id, now};
     result.report.outcome = *end.result;
     result.report.duration = Duration::seconds(2);
     result.report.output = "a.cc:3: error: no\n";
@@ -107,8 +107,8 @@ TaskResult result_of_first(Job job, const End& end) {
   }
   EXPECT_TRUE(job.take_results(now, 0).empty()) << "the process has not ended";
   EXPECT_FALSE(job.next_process() || job.is_over());
-  Event ended = {Event::Type::kEnded, id, now};
-  ended.report.outcome = end.said;
+  ProcessEvent ended = {ProcessEvent::Type::kEnded, id, now};
+  ended.report.outcome = end.reported_outcome;
   ended.ending = end.ending;
   job.handle(ended);
   return job.take_results(now, 0).at(0);
@@ -126,9 +126,9 @@ TEST(job, a_command_gives_the_same_result_alone_as_in_a_batch_of_tasks) {
   for (const bool drops : {false, true}) {
     shared.drops_output_of_successes = drops;
     for (const End& end : ends) {
-      const TaskResult one = result_of_first(Job(shared, {lease(1, command)}, {}), end);
+      const TaskResult one = result_of_first(AssignedBatch(shared, {lease(1, command)}, {}), end);
       const TaskResult planned =
-          result_of_first(Job(shared, {lease(1, command), lease(2, command)}, {}), end);
+          result_of_first(AssignedBatch(shared, {lease(1, command), lease(2, command)}, {}), end);
       EXPECT_EQ(std::tie(one.outcome, one.duration, one.code, one.message, one.output),
                 std::tie(planned.outcome, planned.duration, planned.code, planned.message,
                          planned.output));
@@ -138,11 +138,11 @@ TEST(job, a_command_gives_the_same_result_alone_as_in_a_batch_of_tasks) {
 }
 
 TEST(job, a_single_command_that_is_refused_or_stopped_does_not_start) {
-  Job refused({}, {lease(1, R"({"command": ["a"]})")}, {});
+  AssignedBatch refused({}, {lease(1, R"({"command": ["a"]})")}, {});
   refused.refuse("no room");
-  Job stopped({}, {lease(1, R"({"command": ["a"]})")}, {});
+  AssignedBatch stopped({}, {lease(1, R"({"command": ["a"]})")}, {});
   stopped.interrupt();
-  for (Job* const job : {&refused, &stopped}) {
+  for (AssignedBatch* const job : {&refused, &stopped}) {
     EXPECT_FALSE(job->next_process());
     EXPECT_TRUE(job->is_over());
     EXPECT_EQ(outcomes(job->take_results({}, 0)), "3-1-50 failed; ");
@@ -151,7 +151,7 @@ TEST(job, a_single_command_that_is_refused_or_stopped_does_not_start) {
 
 TEST(job, a_task_without_a_program_to_run_fails) {
   for (const char* payload : {R"({"file": "test_a.py"})", R"({"group": [{"name": "a"}]})"}) {
-    Job job({}, {lease(1, payload)}, {});
+    AssignedBatch job({}, {lease(1, payload)}, {});
     EXPECT_FALSE(job.next_process()) << payload;
     EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 failed; ") << payload;
   }
@@ -161,9 +161,10 @@ TEST(job, a_process_gets_the_shared_settings_of_the_run_plus_those_of_its_task) 
   RunPayload shared;
   shared.folder = "/src";
   shared.environment = {"A=run", "B=run"};
-  Job job(shared, {lease(1, R"({"command": ["a"], "folder": "sub", "environment": {"A": "own"}})")},
-          {"W=1"});
-  const std::optional<Process> process = job.next_process();
+  AssignedBatch job(
+      shared, {lease(1, R"({"command": ["a"], "folder": "sub", "environment": {"A": "own"}})")},
+      {"W=1"});
+  const std::optional<TestProcessSpec> process = job.next_process();
   ASSERT_TRUE(process);
   EXPECT_EQ(process->command.folder, "/src/sub");
   const runner::Environment environment = environment_of(process->command, {{"B", "worker"}});
@@ -173,24 +174,24 @@ TEST(job, a_process_gets_the_shared_settings_of_the_run_plus_those_of_its_task) 
 }
 
 TEST(job, a_task_with_several_tests_fails_if_one_fails_and_reports_each_result) {
-  Job job({}, {lease(1, R"({"slots": 2, "group": [
+  AssignedBatch job({}, {lease(1, R"({"slots": 2, "group": [
       {"name": "setup", "command": ["up"]},
       {"name": "a", "command": ["a"], "needs": [0]},
       {"name": "b", "command": ["b"], "needs": [0]}]})")},
-          {});
-  std::optional<Process> setup = job.next_process();
+                    {});
+  std::optional<TestProcessSpec> setup = job.next_process();
   ASSERT_TRUE(setup);
   EXPECT_FALSE(job.next_process()) << "the others need the setup";
   EXPECT_TRUE(setup->keeps_descendants);
   finish(job, *setup, {""});
-  const std::optional<Process> a = job.next_process();
-  const std::optional<Process> b = job.next_process();
+  const std::optional<TestProcessSpec> a = job.next_process();
+  const std::optional<TestProcessSpec> b = job.next_process();
   ASSERT_TRUE(a && b);
   finish(job, *a, {""});
   finish(job, *b, {}, "");
   const std::vector<TaskResult> results = job.take_results(Instant() + Duration::seconds(6), 0);
   EXPECT_EQ(outcomes(results), "3-1-50 failed; ");
-  const std::vector<runner::LedgerRecord> records = unpack_records(results.at(0).output);
+  const std::vector<runner::TestResultRecord> records = unpack_records(results.at(0).output);
   ASSERT_EQ(records.size(), 3U);
   EXPECT_FALSE(records[1].has_failed());
   EXPECT_TRUE(records[2].has_failed());
@@ -199,24 +200,24 @@ TEST(job, a_task_with_several_tests_fails_if_one_fails_and_reports_each_result) 
 TEST(job, tests_of_pytest_are_reported_one_by_one) {
   RunPayload shared;
   shared.pytest = {"pytest"};
-  Job job(shared,
-          {lease(1, R"({"file": "t.py", "test": "t.py::a"})"),
-           lease(2, R"({"file": "t.py", "test": "t.py::gone"})")},
-          {});
-  const std::optional<Process> process = job.next_process();
-  ASSERT_TRUE(process && process->kind == Kind::kPytest);
+  AssignedBatch job(shared,
+                    {lease(1, R"({"file": "t.py", "test": "t.py::a"})"),
+                     lease(2, R"({"file": "t.py", "test": "t.py::gone"})")},
+                    {});
+  const std::optional<TestProcessSpec> process = job.next_process();
+  ASSERT_TRUE(process && process->kind == ProcessKind::kPytest);
   EXPECT_EQ(process->names, (std::vector<std::string>{"t.py::a", "t.py::gone"}));
-  job.handle({Event::Type::kBegun, process->id, {}});
-  job.handle({Event::Type::kFound, process->id, {}, {}, {"t.py::a"}});
-  job.handle({Event::Type::kResult, process->id, {}, "t.py::a"});
+  job.handle({ProcessEvent::Type::kBegun, process->id, {}});
+  job.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"t.py::a"}});
+  job.handle({ProcessEvent::Type::kResult, process->id, {}, "t.py::a"});
   EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 passed; ");
-  job.handle({Event::Type::kComplete, process->id, {}});
+  job.handle({ProcessEvent::Type::kComplete, process->id, {}});
   EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-2-50 failed; ");
 }
 
 TEST(job, the_result_of_a_cancelled_task_is_not_reported) {
-  Job job({}, {gtest_case(1), gtest_case(2)}, {});
-  const std::optional<Process> process = job.next_process();
+  AssignedBatch job({}, {gtest_case(1), gtest_case(2)}, {});
+  const std::optional<TestProcessSpec> process = job.next_process();
   EXPECT_FALSE(job.forget("3-1-50")) << "the other test still counts";
   EXPECT_TRUE(job.forget("3-2-50"));
   job.interrupt();
@@ -266,8 +267,8 @@ TEST(outputs, reading_task_output_requires_its_secret_and_reports_the_end_of_the
   outputs.open("3-50", "secret", false);
   EXPECT_FALSE(outputs.read("3-50", "wrong", 0));
   EXPECT_FALSE(outputs.read("3-60", "secret", 0));
-  outputs.write("3-50", runner::Stream::kOutput, "hello ");
-  outputs.write("3-50", runner::Stream::kErrors, "world");
+  outputs.write("3-50", runner::StdStreamKind::kOutput, "hello ");
+  outputs.write("3-50", runner::StdStreamKind::kErrors, "world");
   const auto first = outputs.read("3-50", "secret", 0);
   ASSERT_TRUE(first);
   EXPECT_EQ(first->bytes, "hello world");
@@ -285,7 +286,7 @@ TEST(outputs, an_output_that_is_too_long_is_truncated_without_a_gap) {
   OutputStore outputs(folder / "output", 1'000);
   outputs.open("3-50", "k", false);
   for (const size_t size : {200U, 100U, 10U}) {  // the second write exceeds the output's share
-    outputs.write("3-50", runner::Stream::kOutput, std::string(size, 'x'));
+    outputs.write("3-50", runner::StdStreamKind::kOutput, std::string(size, 'x'));
   }
   EXPECT_EQ(outputs.read("3-50", "k", 0)->bytes.size(), 200U);
   EXPECT_EQ(outputs.size("3-50"), 310U);
@@ -295,15 +296,15 @@ TEST(outputs, task_output_is_not_appended_after_a_write_fails_on_a_full_disk) {
   const Folder folder;
   OutputStore outputs(folder / "output", 1'000'000);
   outputs.open("3-50", "k", false);
-  outputs.write("3-50", runner::Stream::kOutput, std::string(1'000, 'a'));
+  outputs.write("3-50", runner::StdStreamKind::kOutput, std::string(1'000, 'a'));
   rlimit before = {};
   std::signal(SIGXFSZ, SIG_IGN);
   ASSERT_EQ(getrlimit(RLIMIT_FSIZE, &before), 0);
   const rlimit full = {1'500, before.rlim_max};  // simulates a full disk
   ASSERT_EQ(setrlimit(RLIMIT_FSIZE, &full), 0);
-  outputs.write("3-50", runner::Stream::kOutput, std::string(1'000, 'b'));
+  outputs.write("3-50", runner::StdStreamKind::kOutput, std::string(1'000, 'b'));
   ASSERT_EQ(setrlimit(RLIMIT_FSIZE, &before), 0);
-  outputs.write("3-50", runner::Stream::kOutput, "c");
+  outputs.write("3-50", runner::StdStreamKind::kOutput, "c");
   EXPECT_EQ(outputs.read("3-50", "k", 0)->bytes, std::string(1'000, 'a'));
 }
 
@@ -313,8 +314,9 @@ TEST(outputs, the_oldest_outputs_are_deleted_at_the_size_limit) {
   for (int batch = 0; batch < 20; ++batch) {
     const std::string name = "3-" + std::to_string(batch);
     outputs.open(name, "k", false);
-    outputs.write(name, runner::Stream::kOutput, std::string(200, 'x'));
-    outputs.write(name, runner::Stream::kOutput, std::string(200, 'x'));  // exceeds its share
+    outputs.write(name, runner::StdStreamKind::kOutput, std::string(200, 'x'));
+    outputs.write(name, runner::StdStreamKind::kOutput,
+                  std::string(200, 'x'));  // exceeds its share
     outputs.close(name);
   }
   uint64_t total = 0;
@@ -323,7 +325,7 @@ TEST(outputs, the_oldest_outputs_are_deleted_at_the_size_limit) {
   }
   EXPECT_LE(total, 1'000U);
   EXPECT_GE(total, 800U);
-  EXPECT_EQ(frame_head(runner::Stream::kErrors, 0x0102), std::string("\2\2\1\0\0", 5));
+  EXPECT_EQ(frame_head(runner::StdStreamKind::kErrors, 0x0102), std::string("\2\2\1\0\0", 5));
 }
 
 TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
@@ -333,7 +335,7 @@ TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
   (void)inputs.find("7", "key");
   EXPECT_TRUE(inputs.is_wanted("7"));
   const std::string digest(64, 'a');
-  const Bundle bundle = {{"/project"}, {{"/project/a", digest, 1, false, ""}}};
+  const FileManifest bundle = {{"/project"}, {{"/project/a", digest, 1, false, ""}}};
   EXPECT_EQ(inputs.take_list("7", to_json(bundle))->size(), 1U);
   std::filesystem::remove_all(folder);  // like a full disk, this makes all writes fail
   std::string piece;
@@ -350,7 +352,7 @@ TEST(inputs, a_file_that_keeps_changing_fails_the_wait_with_its_name) {
   UploadedInputs inputs(folder, 1'000'000);
   (void)inputs.find("7", "key");
   const std::string digest(64, 'a');
-  const Bundle bundle = {{"/project"}, {{"/project/a.db", digest, 1, false, ""}}};
+  const FileManifest bundle = {{"/project"}, {{"/project/a.db", digest, 1, false, ""}}};
   std::string piece;
   put_piece({digest, 0, "x"}, piece);
   int tries = 0;
@@ -388,7 +390,7 @@ class Client {
  private:
   UploadedInputs& inputs_;
   const std::string run_;
-  Bundle bundle_;
+  FileManifest bundle_;
   std::vector<std::string> pieces_;
 };
 
@@ -429,7 +431,7 @@ TEST(inputs, no_file_is_created_through_a_symlink) {
   std::filesystem::create_directories(folder / "outside");
   UploadedInputs inputs(folder / "files", 1'000);
   (void)inputs.find("1", "key");
-  const Bundle bundle = {
+  const FileManifest bundle = {
       {"/p"}, {{"/p/l", "", 0, false, folder / "outside"}, {"/p/l/m", "", 0, false, "x"}}};
   ASSERT_TRUE(inputs.take_list("1", to_json(bundle)).ok());
   EXPECT_EQ(inputs.find("1", "key").state, UploadedInputs::State::kFailed);
@@ -453,11 +455,11 @@ TEST(inputs, a_file_that_a_power_failure_has_damaged_is_sent_again) {
   std::ofstream(contents + zeros) << std::string(9, '\0');
   UploadedInputs inputs(folder, 1'000'000);
   (void)inputs.find("run", "key");
-  const Bundle bundle{{"/p"},
-                      {{"/p/a", sound, 5, false, ""},
-                       {"/p/b", empty, 9, false, ""},
-                       {"/p/c", zeros, 9, false, ""},
-                       {"/p/d", "", 0, false, "a"}}};
+  const FileManifest bundle{{"/p"},
+                            {{"/p/a", sound, 5, false, ""},
+                             {"/p/b", empty, 9, false, ""},
+                             {"/p/c", zeros, 9, false, ""},
+                             {"/p/d", "", 0, false, "a"}}};
   const auto missing = inputs.take_list("run", to_json(bundle));
   std::filesystem::remove_all(folder);
   ASSERT_TRUE(missing.ok()) << missing.status().message();

@@ -56,7 +56,7 @@ TEST(codec, the_fixed_size_writer_produces_the_same_bytes_as_the_general_writer)
   std::string expected;
   Writer writer(expected);
   std::string out = "before";
-  ShortWriter<40> gathered;
+  FixedBufferWriter<40> gathered;
   for (const uint64_t value : {uint64_t{0}, uint64_t{127}, uint64_t{128}, uint64_t{300},
                                std::numeric_limits<uint64_t>::max()}) {
     write(writer, value);
@@ -219,7 +219,7 @@ TEST(prng, the_same_seed_gives_the_same_run) {
 
 TEST(status, each_code_has_a_table_row_and_a_unique_name) {
   std::set<std::string_view> names;
-  for (const CodeRow& row : code_table()) {
+  for (const StatusCodeInfo& row : code_table()) {
     EXPECT_EQ(&row_of(row.code), &row);
     EXPECT_TRUE(names.insert(row.name).second);
     EXPECT_EQ(code_from_number(static_cast<uint64_t>(row.code)), row.code);
@@ -229,7 +229,7 @@ TEST(status, each_code_has_a_table_row_and_a_unique_name) {
 }
 
 TEST(status, each_reason_has_a_table_row_and_a_unique_name) {
-  for (const ReasonRow& row : reason_table()) {
+  for (const ErrorReasonInfo& row : reason_table()) {
     EXPECT_EQ(&row_of(row.reason), &row);
     EXPECT_EQ(reason_named(row.name), row.reason);
     EXPECT_EQ(Status(row.reason).saying("other words").reason(), row.reason);

@@ -72,7 +72,7 @@ class Writer {
 // A Writer that collects a few fields, such as a header, in a fixed buffer. They are then appended
 // to the output in one step, because appending to a std::string costs more than encoding a field.
 template <size_t kBytesMax>
-class ShortWriter {
+class FixedBufferWriter {
  public:
   void u8(uint8_t value) {
     ASSERT(size_ < kBytesMax);

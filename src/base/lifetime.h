@@ -7,7 +7,7 @@
 // whose body may run callbacks must call end() first.
 //
 // Any thread may call guard() and observe() while the object exists. Only the thread that destroys
-// the object may run a guarded callback or test an Observer.
+// the object may run a guarded callback or test an AliveToken.
 #pragma once
 
 #include <memory>
@@ -17,15 +17,15 @@ namespace quorate {
 
 class ObjectLifetime {
  public:
-  // Converts to true until the lifetime ends. A default-constructed Observer is false.
-  class Observer {
+  // Converts to true until the lifetime ends. A default-constructed AliveToken is false.
+  class AliveToken {
    public:
-    Observer() = default;
+    AliveToken() = default;
     explicit operator bool() const { return is_alive_ != nullptr && *is_alive_; }
 
    private:
     friend class ObjectLifetime;
-    explicit Observer(std::shared_ptr<const bool> is_alive) : is_alive_(std::move(is_alive)) {}
+    explicit AliveToken(std::shared_ptr<const bool> is_alive) : is_alive_(std::move(is_alive)) {}
 
     std::shared_ptr<const bool> is_alive_;
   };
@@ -48,7 +48,7 @@ class ObjectLifetime {
   }
   // Use this if a part of the callback must run in any case, or to detect that a function call has
   // destroyed the object.
-  [[nodiscard]] Observer observe() const { return Observer(is_alive_); }
+  [[nodiscard]] AliveToken observe() const { return AliveToken(is_alive_); }
   [[nodiscard]] bool has_ended() const { return !*is_alive_; }
 
  private:

@@ -23,7 +23,7 @@ TEST(lifetime, a_guarded_callback_runs_only_while_its_object_exists) {
 
 TEST(lifetime, all_observers_report_expiry_once_the_lifetime_is_ended_explicitly) {
   ObjectLifetime lifetime;
-  const ObjectLifetime::Observer alive = lifetime.observe();
+  const ObjectLifetime::AliveToken alive = lifetime.observe();
   EXPECT_TRUE(alive);
   EXPECT_FALSE(lifetime.has_ended());
   lifetime.end();
@@ -33,7 +33,7 @@ TEST(lifetime, all_observers_report_expiry_once_the_lifetime_is_ended_explicitly
 }
 
 TEST(lifetime, a_default_constructed_observer_reports_expiry) {
-  EXPECT_FALSE(ObjectLifetime::Observer());
+  EXPECT_FALSE(ObjectLifetime::AliveToken());
 }
 
 }  // namespace

@@ -136,8 +136,8 @@ inline constexpr uint64_t kKvCompressAboveDefault = 1024;
 // event loop for a millisecond.
 inline constexpr size_t kKvCompressBytesMax = 256 * 1024;
 // The maximum work of one key-value command, measured in bytes written, copied or decompressed (see
-// kv/keys.cc). A replica applies a command without yielding, and this much work takes about 50 ms,
-// a third of the shortest election timeout.
+// kv/key_store.cc). A replica applies a command without yielding, and this much work takes about 50
+// ms, a third of the shortest election timeout.
 inline constexpr uint64_t kKvWorkBytesMax = 64 * 1024 * 1024;
 // Like kKvWorkBytesMax, but for all commands in one log entry together. This limit is needed
 // because the group's reads wait until the whole entry is applied.

@@ -7,7 +7,7 @@
 namespace quorate {
 namespace {
 
-constexpr std::array<CodeRow, 18> kCodes = {{
+constexpr std::array<StatusCodeInfo, 18> kCodes = {{
     {Code::kOk, "ok", RetrySafety::kNo, 200, "OK", "The request succeeded."},
     {Code::kNotFound, "not_found", RetrySafety::kNo, 404, "NOTFOUND",
      "The named object does not exist."},
@@ -45,7 +45,7 @@ constexpr std::array<CodeRow, 18> kCodes = {{
      "A quota or capacity is exhausted; nothing changed. Free some space before retrying."},
 }};
 
-constexpr std::array<ReasonRow, 15> kReasons = {{
+constexpr std::array<ErrorReasonInfo, 15> kReasons = {{
     {Reason::kNone, "", Code::kOk, ""},
     {Reason::kNoSuchKey, "no_such_key", Code::kNotFound, "no such key"},
     {Reason::kKeyspaceDropped, "keyspace_dropped", Code::kNotFound, "the keyspace was dropped"},
@@ -76,9 +76,9 @@ constexpr std::array<ReasonRow, 15> kReasons = {{
 
 }  // namespace
 
-std::span<const CodeRow> code_table() { return kCodes; }
+std::span<const StatusCodeInfo> code_table() { return kCodes; }
 
-const CodeRow& row_of(Code code) {
+const StatusCodeInfo& row_of(Code code) {
   const auto number = static_cast<size_t>(code);
   ASSERT(number < kCodes.size());
   ASSERT(kCodes[number].code == code, "kCodes must be in the order of the enum Code");
@@ -92,9 +92,9 @@ std::optional<Code> code_from_number(uint64_t number) {
   return static_cast<Code>(number);
 }
 
-std::span<const ReasonRow> reason_table() { return kReasons; }
+std::span<const ErrorReasonInfo> reason_table() { return kReasons; }
 
-const ReasonRow& row_of(Reason reason) {
+const ErrorReasonInfo& row_of(Reason reason) {
   const auto number = static_cast<size_t>(reason);
   ASSERT(number < kReasons.size());
   ASSERT(kReasons[number].reason == reason, "kReasons must be in the order of the enum Reason");
@@ -102,7 +102,7 @@ const ReasonRow& row_of(Reason reason) {
 }
 
 Reason reason_named(std::string_view name) {
-  const auto row = std::ranges::find(kReasons, name, &ReasonRow::name);
+  const auto row = std::ranges::find(kReasons, name, &ErrorReasonInfo::name);
   return row == kReasons.end() ? Reason::kNone : row->reason;
 }
 

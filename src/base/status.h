@@ -70,7 +70,7 @@ enum class RetrySafety : uint8_t {
   kWithKey,  // it may have happened: retry only with the same idempotency key
 };
 
-struct CodeRow {
+struct StatusCodeInfo {
   Code code;
   std::string_view name;  // as it appears in JSON and in the docs
   RetrySafety retry;
@@ -79,7 +79,7 @@ struct CodeRow {
   std::string_view meaning;  // one sentence for the docs
 };
 
-struct ReasonRow {
+struct ErrorReasonInfo {
   Reason reason;
   std::string_view name;     // as clients see it
   Code code;                 // the code of Status(reason)
@@ -87,11 +87,11 @@ struct ReasonRow {
 };
 
 // These tables have one row for each Code or Reason, in the order of the enum values.
-[[nodiscard]] std::span<const CodeRow> code_table();
-[[nodiscard]] const CodeRow& row_of(Code code);
+[[nodiscard]] std::span<const StatusCodeInfo> code_table();
+[[nodiscard]] const StatusCodeInfo& row_of(Code code);
 [[nodiscard]] std::optional<Code> code_from_number(uint64_t number);
-[[nodiscard]] std::span<const ReasonRow> reason_table();
-[[nodiscard]] const ReasonRow& row_of(Reason reason);
+[[nodiscard]] std::span<const ErrorReasonInfo> reason_table();
+[[nodiscard]] const ErrorReasonInfo& row_of(Reason reason);
 // Returns kNone for an unknown name: a newer node may know more reasons than its client.
 [[nodiscard]] Reason reason_named(std::string_view name);
 [[nodiscard]] std::string_view name_of(RetrySafety retry);

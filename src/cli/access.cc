@@ -18,7 +18,7 @@ namespace quorate::cli {
 namespace {
 
 namespace json = boost::json;
-using client::Answer;
+using client::HttpResponse;
 
 // Returns the names of the services for messages, such as "kv, lock, queue".
 const std::string& known_services() {
@@ -131,11 +131,12 @@ std::string shown_grant(const json::object& grant) {
 
 // ---- commands ----------------------------------------------------------------------------------
 
-ExitCode finish(Session& session, const Result<Answer>& answer, const std::string& said) {
+ExitCode finish(CommandContext& session, const Result<HttpResponse>& answer,
+                const std::string& success_text) {
   if (!answer.ok()) {
     return session.fail(answer.status());
   }
-  session.print(session.json() ? answer->body : said + "\n");
+  session.print(session.json() ? answer->body : success_text + "\n");
   return ExitCode::kDone;
 }
 
@@ -147,14 +148,14 @@ std::string shown_time(uint64_t millis) {
   return {text, std::strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &utc)};
 }
 
-ExitCode list(Session& session, std::string_view kind) {
+ExitCode list(CommandContext& session, std::string_view kind) {
   std::string after;
   json::array all;
   while (true) {
-    client::Call call;
+    client::HttpRequest call;
     call.target =
         "/access/" + std::string(kind) + (after.empty() ? "" : "?after=" + percent_encode(after));
-    const Result<Answer> answer = session.call(call);
+    const Result<HttpResponse> answer = session.call(call);
     if (!answer.ok()) {
       return session.fail(answer.status());
     }
@@ -184,20 +185,20 @@ ExitCode list(Session& session, std::string_view kind) {
   return ExitCode::kDone;
 }
 
-ExitCode remove_principal(Session& session, std::string_view kind) {
-  client::Call call;
+ExitCode remove_principal(CommandContext& session, std::string_view kind) {
+  client::HttpRequest call;
   const std::string& name = session.arguments().words[0];
   call.method = "DELETE";
   call.target = "/access/" + std::string(kind) + "/" + percent_encode(name);
   return finish(session, session.write(call), "removed " + name);
 }
 
-ExitCode list_users(Session& session) { return list(session, "users"); }
-ExitCode list_tokens(Session& session) { return list(session, "tokens"); }
-ExitCode remove_user(Session& session) { return remove_principal(session, "users"); }
-ExitCode remove_token(Session& session) { return remove_principal(session, "tokens"); }
+ExitCode list_users(CommandContext& session) { return list(session, "users"); }
+ExitCode list_tokens(CommandContext& session) { return list(session, "tokens"); }
+ExitCode remove_user(CommandContext& session) { return remove_principal(session, "users"); }
+ExitCode remove_token(CommandContext& session) { return remove_principal(session, "tokens"); }
 
-ExitCode put_user(Session& session) {
+ExitCode put_user(CommandContext& session) {
   const Result<json::array> grants = grants_of(session.arguments());
   if (!grants.ok()) {
     session.fail(grants.status());
@@ -212,7 +213,7 @@ ExitCode put_user(Session& session) {
     password->erase(std::min(password->find('\n'), password->size()));
     body["password"] = *password;
   }
-  client::Call call;
+  client::HttpRequest call;
   const std::string& name = session.arguments().words[0];
   call.method = "PUT";
   call.target = "/access/users/" + percent_encode(name);
@@ -220,7 +221,7 @@ ExitCode put_user(Session& session) {
   return finish(session, session.write(call), "ok");
 }
 
-ExitCode create_token(Session& session) {
+ExitCode create_token(CommandContext& session) {
   const Result<json::array> grants = grants_of(session.arguments());
   if (!grants.ok()) {
     session.fail(grants.status());
@@ -230,20 +231,20 @@ ExitCode create_token(Session& session) {
   if (const auto ttl = session.arguments().value("--ttl")) {
     body["ttl"] = *ttl;
   }
-  client::Call call;
+  client::HttpRequest call;
   call.method = "POST";
   call.target = "/access/tokens";
   call.body = json::serialize(body);
   // The request is not retried. If the first attempt had created the token, a second one would be
   // refused, and could not return the secret.
-  const Result<Answer> answer = session.call_once(call);
+  const Result<HttpResponse> answer = session.call_once(call);
   return finish(session, answer, get_bytes(object_of(answer), "token"));
 }
 
-ExitCode show_self(Session& session) {
-  client::Call call;
+ExitCode show_self(CommandContext& session) {
+  client::HttpRequest call;
   call.target = "/access/self";
-  const Result<Answer> answer = session.call(call);
+  const Result<HttpResponse> answer = session.call(call);
   if (!answer.ok() || session.json()) {
     return finish(session, answer, "");
   }
@@ -258,13 +259,13 @@ ExitCode show_self(Session& session) {
 
 // ---- the tables --------------------------------------------------------------------------------
 
-constexpr Flag kScopeFlag = {
+constexpr FlagSpec kScopeFlag = {
     "--keyspace", "NAME",
     "limit the grants to this keyspace ('*' for all); Redis AUTH selects this keyspace"};
-constexpr Flag kDenyFlag = {"--deny", "CATEGORY,...",
-                            "'dangerous' forbids FLUSHALL, KEYS and similar commands"};
+constexpr FlagSpec kDenyFlag = {"--deny", "CATEGORY,...",
+                                "'dangerous' forbids FLUSHALL, KEYS and similar commands"};
 
-Flag grant_flag() {
+FlagSpec grant_flag() {
   static const std::string kText =
       "ROLE, ROLE:PREFIX or ROLE:SERVICE:PREFIX (ROLE::PREFIX if the prefix has a colon); roles: "
       "reader, writer, admin; services: " +
@@ -298,10 +299,11 @@ Result<meta::Grant> parse_grant(std::string_view text, const std::string& scope)
 }
 
 std::span<const Command> user_commands() {
-  static const Flag kFlags[] = {{"--password-stdin", "", "read the password from standard input"},
-                                grant_flag(),
-                                kScopeFlag,
-                                kDenyFlag};
+  static const FlagSpec kFlags[] = {
+      {"--password-stdin", "", "read the password from standard input"},
+      grant_flag(),
+      kScopeFlag,
+      kDenyFlag};
   static const Command kCommands[] = {
       {"add", "NAME", "Create or change a user.",
        "New grants replace the old ones. Without --password-stdin, the password does not change.\n"
@@ -323,7 +325,7 @@ std::span<const Command> user_commands() {
 }
 
 std::span<const Command> token_commands() {
-  static const Flag kFlags[] = {
+  static const FlagSpec kFlags[] = {
       {"--ttl", "DURATION", "lifetime of the token, such as 12h or 30d (default: no expiry)"},
       grant_flag(),
       kScopeFlag,
@@ -339,12 +341,12 @@ std::span<const Command> token_commands() {
   return kCommands;
 }
 
-ExitCode user_main(const std::vector<std::string>& words, Io& io) {
+ExitCode user_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_command("user", "Manage users. Requires access.control = true.", user_commands(),
                      words, io);
 }
 
-ExitCode token_main(const std::vector<std::string>& words, Io& io) {
+ExitCode token_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_command("token", "Manage tokens for programs. Requires access.control = true.",
                      token_commands(), words, io);
 }

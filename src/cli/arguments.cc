@@ -11,8 +11,8 @@
 namespace quorate::cli {
 namespace {
 
-const Flag* find(std::string_view name, std::span<const Flag> flags) {
-  for (const Flag& flag : flags) {
+const FlagSpec* find(std::string_view name, std::span<const FlagSpec> flags) {
+  for (const FlagSpec& flag : flags) {
     if (flag.name == name) {
       return &flag;
     }
@@ -20,10 +20,11 @@ const Flag* find(std::string_view name, std::span<const Flag> flags) {
   return nullptr;
 }
 
-Status unknown(std::string_view name, std::span<const Flag> own, std::span<const Flag> common) {
+Status unknown(std::string_view name, std::span<const FlagSpec> own,
+               std::span<const FlagSpec> common) {
   std::vector<std::string_view> known;
-  for (const std::span<const Flag> flags : {own, common}) {
-    for (const Flag& flag : flags) {
+  for (const std::span<const FlagSpec> flags : {own, common}) {
+    for (const FlagSpec& flag : flags) {
       known.push_back(flag.name);
     }
   }
@@ -35,7 +36,7 @@ Status unknown(std::string_view name, std::span<const Flag> own, std::span<const
 
 // The values of a repeated list flag are concatenated. For any other flag the last value wins, so
 // that users can override the flags of an alias or a script.
-Status set_flag(const Flag& flag, std::string_view value, Arguments& arguments) {
+Status set_flag(const FlagSpec& flag, std::string_view value, Arguments& arguments) {
   // An empty value probably comes from an unset shell variable. It is rejected, because an empty
   // prefix, for example, would select all keys.
   if (value.empty()) {
@@ -57,8 +58,8 @@ std::optional<std::string> Arguments::value(std::string_view flag) const {
   return at->second;
 }
 
-Result<Arguments> parse_arguments(const std::vector<std::string>& words, std::span<const Flag> own,
-                                  std::span<const Flag> common) {
+Result<Arguments> parse_arguments(const std::vector<std::string>& words,
+                                  std::span<const FlagSpec> own, std::span<const FlagSpec> common) {
   Arguments arguments;
   for (size_t i = 0; i < words.size(); ++i) {
     const std::string& word = words[i];
@@ -83,7 +84,7 @@ Result<Arguments> parse_arguments(const std::vector<std::string>& words, std::sp
     } else {
       name = word.substr(0, equals);
     }
-    const Flag* flag = find(name, own);
+    const FlagSpec* flag = find(name, own);
     if (flag == nullptr) {
       flag = find(name, common);
     }
@@ -106,9 +107,9 @@ Result<Arguments> parse_arguments(const std::vector<std::string>& words, std::sp
   return arguments;
 }
 
-std::string describe_flags(std::span<const Flag> flags) {
+std::string describe_flags(std::span<const FlagSpec> flags) {
   std::string text;
-  for (const Flag& flag : flags) {
+  for (const FlagSpec& flag : flags) {
     std::string left = "  " + std::string(flag.name);
     left.append(flag.value.empty() ? "" : " ").append(flag.value);
     text += explained(std::move(left), flag.help, 26);

@@ -18,7 +18,7 @@
 
 namespace quorate::cli {
 
-struct Flag {
+struct FlagSpec {
   std::string_view name;   // "--ttl"
   std::string_view value;  // the placeholder in the help, such as "DURATION"; empty if none
   std::string_view help;
@@ -36,9 +36,9 @@ struct Arguments {
 // Splits `words` into flags and positional arguments. `own` has the flags of this command, and
 // `common` those that every command accepts.
 [[nodiscard]] Result<Arguments> parse_arguments(const std::vector<std::string>& words,
-                                                std::span<const Flag> own,
-                                                std::span<const Flag> common);
-[[nodiscard]] std::string describe_flags(std::span<const Flag> flags);
+                                                std::span<const FlagSpec> own,
+                                                std::span<const FlagSpec> common);
+[[nodiscard]] std::string describe_flags(std::span<const FlagSpec> flags);
 
 struct DurationLimits {
   Duration min = {};

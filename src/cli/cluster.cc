@@ -17,7 +17,7 @@ namespace quorate::cli {
 namespace {
 
 namespace json = boost::json;
-using client::Answer;
+using client::HttpResponse;
 
 // ---- reading the status ------------------------------------------------------------------------
 
@@ -231,8 +231,8 @@ bool are_all_led(const json::object& status) {
 
 // ---- commands ----------------------------------------------------------------------------------
 
-ExitCode status(Session& session) {
-  const Result<Answer> answer = session.call({.target = "/cluster/status"});
+ExitCode status(CommandContext& session) {
+  const Result<HttpResponse> answer = session.call({.target = "/cluster/status"});
   if (!answer.ok()) {
     return session.fail(answer.status());
   }
@@ -261,12 +261,12 @@ std::string time_of(uint64_t millis) {
 }
 
 // Prints the newest event last, as in a log.
-ExitCode events(Session& session) {
+ExitCode events(CommandContext& session) {
   const std::string limit = session.arguments().value("--limit").value_or("20");
-  const Result<Answer> answer =
+  const Result<HttpResponse> answer =
       session.call({.target = "/cluster/events?limit=" + percent_encode(limit)});
-  return show(session, answer, [](const json::object& said) {
-    std::vector<json::object> list = objects_at(said, "events");
+  return show(session, answer, [](const json::object& response_json) {
+    std::vector<json::object> list = objects_at(response_json, "events");
     std::reverse(list.begin(), list.end());
     std::string text;
     for (const json::object& event : list) {
@@ -278,8 +278,8 @@ ExitCode events(Session& session) {
   });
 }
 
-ExitCode change(Session& session, client::Call call, const std::string& done) {
-  const Result<Answer> answer = session.write(std::move(call));
+ExitCode change(CommandContext& session, client::HttpRequest call, const std::string& done) {
+  const Result<HttpResponse> answer = session.write(std::move(call));
   if (answer.status().code() == Code::kUnknownOutcome) {
     return session.fail(
         Status(Code::kUnknownOutcome, answer.status().message() +
@@ -311,7 +311,7 @@ Result<uint64_t> number_of(const std::string& word) {
   return number;
 }
 
-ExitCode add(Session& session) {
+ExitCode add(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   json::object body = {{"raft", arguments.words[0]}};
   if (const auto http = arguments.value("--http")) {
@@ -329,7 +329,7 @@ ExitCode add(Session& session) {
                 "announced");
 }
 
-ExitCode remove(Session& session) {
+ExitCode remove(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> node = number_of(arguments.words[0]);
   if (!node.ok()) {
@@ -342,7 +342,7 @@ ExitCode remove(Session& session) {
                 arguments.has("--force") ? "removed" : "draining");
 }
 
-ExitCode replace(Session& session) {
+ExitCode replace(CommandContext& session) {
   const Result<uint64_t> source = number_of(session.arguments().words[0]);
   const Result<uint64_t> target = number_of(session.arguments().words[1]);
   if (!source.ok() || !target.ok()) {
@@ -356,7 +356,7 @@ ExitCode replace(Session& session) {
                 "replacing");
 }
 
-ExitCode transfer(Session& session) {
+ExitCode transfer(CommandContext& session) {
   const Result<uint64_t> group = number_of(session.arguments().words[0]);
   const Result<uint64_t> target = number_of(session.arguments().words[1]);
   if (!group.ok() || !target.ok()) {
@@ -368,22 +368,22 @@ ExitCode transfer(Session& session) {
                 "leadership handed over");
 }
 
-ExitCode rebalance(Session& session) {
+ExitCode rebalance(CommandContext& session) {
   return change(session, {.method = "POST", .target = "/cluster/rebalance"}, "balanced");
 }
 
-ExitCode upgrade(Session& session) {
+ExitCode upgrade(CommandContext& session) {
   if (session.arguments().words[0] != "finalize") {
     return session.usage_error("unknown action; use 'quorate cluster upgrade finalize'");
   }
-  const Result<Answer> answer =
+  const Result<HttpResponse> answer =
       session.call({.method = "POST", .target = "/cluster/upgrade/finalize", .idempotent = true});
-  return show(session, answer, [](const json::object& said) {
-    return "finalized: format level " + text_at(said, "format_level") + " is active\n";
+  return show(session, answer, [](const json::object& response_json) {
+    return "finalized: format level " + text_at(response_json, "format_level") + " is active\n";
   });
 }
 
-ExitCode replication(Session& session) {
+ExitCode replication(CommandContext& session) {
   const Result<uint64_t> replicas = number_of(session.arguments().words[0]);
   if (!replicas.ok()) {
     return session.usage_error(replicas.status().message());
@@ -394,7 +394,7 @@ ExitCode replication(Session& session) {
                 counted(*replicas, "replica") + " of each group, if there are enough nodes");
 }
 
-ExitCode leaders(Session& session) {
+ExitCode leaders(CommandContext& session) {
   const std::string& list = session.arguments().words[0];
   json::array zones;
   std::istringstream names(list == "any" ? "" : list);
@@ -409,12 +409,12 @@ ExitCode leaders(Session& session) {
 
 // ---- the table ---------------------------------------------------------------------------------
 
-constexpr Flag kStatusFlags[] = {{"--groups", "", "also show each Raft group"}};
-constexpr Flag kEventsFlags[] = {{"--limit", "N", "show the last N events (default: 20)"}};
-constexpr Flag kAddFlags[] = {
+constexpr FlagSpec kStatusFlags[] = {{"--groups", "", "also show each Raft group"}};
+constexpr FlagSpec kEventsFlags[] = {{"--limit", "N", "show the last N events (default: 20)"}};
+constexpr FlagSpec kAddFlags[] = {
     {"--http", "HOST:PORT", "HTTP address of the new node"},
     {"--weight", "N", "the node's relative share of the replicas; 0 means none (default: 100)"}};
-constexpr Flag kRemoveFlags[] = {
+constexpr FlagSpec kRemoveFlags[] = {
     {"--force", "", "remove the node at once; for a machine that will not come back"}};
 
 const Command kCommands[] = {
@@ -501,7 +501,7 @@ const Command kCommands[] = {
 
 std::span<const Command> cluster_commands() { return kCommands; }
 
-ExitCode cluster_main(const std::vector<std::string>& words, Io& io) {
+ExitCode cluster_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_command("cluster", "Manage the nodes, groups and leaders of a cluster.", kCommands,
                      words, io);
 }

@@ -29,7 +29,7 @@ std::string shell_quoted(std::string_view text) {
 using Items = std::vector<CompletionItem>;
 
 // Returns the completions that may follow `word`. They are the same for bash and zsh.
-Items words_of(const CompletionWord& word) {
+Items words_of(const CompletionCommand& word) {
   Items items = word.words;
   for (const Command& command : word.commands) {
     items.push_back({std::string(command.name), std::string(command.summary)});
@@ -47,17 +47,17 @@ std::string branch(const std::string& pattern, const std::string& shown) {
   return "      " + pattern + ") " + shown + " ;;\n";
 }
 
-std::string word_branches(std::span<const CompletionWord> words, Show show) {
+std::string word_branches(std::span<const CompletionCommand> words, Show show) {
   std::string branches;
-  for (const CompletionWord& word : words) {
+  for (const CompletionCommand& word : words) {
     branches += branch(std::string(word.name), show(words_of(word)));
   }
   return branches;
 }
 
-std::string flag_branches(std::span<const CompletionWord> words, Show show) {
+std::string flag_branches(std::span<const CompletionCommand> words, Show show) {
   std::string branches;
-  for (const CompletionWord& word : words) {
+  for (const CompletionCommand& word : words) {
     const std::string name(word.name);
     for (const Command& command : word.commands) {
       branches += branch(shell_quoted(name + " " + std::string(command.name)),
@@ -68,9 +68,9 @@ std::string flag_branches(std::span<const CompletionWord> words, Show show) {
   return branches;
 }
 
-Items top_of(std::span<const CompletionWord> words) {
+Items top_of(std::span<const CompletionCommand> words) {
   Items items;
-  for (const CompletionWord& word : words) {
+  for (const CompletionCommand& word : words) {
     items.push_back({std::string(word.name), std::string(word.summary)});
   }
   items.push_back({"help", "list the commands and flags"});
@@ -90,7 +90,7 @@ std::string bash_words(const Items& items) {
   return "words=" + shell_quoted(names);
 }
 
-std::string bash_script(std::span<const CompletionWord> words) {
+std::string bash_script(std::span<const CompletionCommand> words) {
   return "# bash completion of quorate\n"
          "_quorate() {\n"
          "  local current=\"${COMP_WORDS[COMP_CWORD]}\" words='' at=$COMP_CWORD\n"
@@ -135,7 +135,7 @@ std::string zsh_items(const Items& items) {
   return "items=(" + list + ")";
 }
 
-std::string zsh_script(std::span<const CompletionWord> words) {
+std::string zsh_script(std::span<const CompletionCommand> words) {
   return "#compdef quorate\n"
          "_quorate() {\n"
          "  local -a items line\n"
@@ -196,25 +196,25 @@ std::vector<CompletionItem> completion_words(std::span<const Subcommand> subcomm
   return words;
 }
 
-std::vector<CompletionItem> completion_flags(std::span<const Flag> own) {
+std::vector<CompletionItem> completion_flags(std::span<const FlagSpec> own) {
   Items items;
-  for (const std::span<const Flag> list : {own, common_flags()}) {
-    for (const Flag& flag : list) {
+  for (const std::span<const FlagSpec> list : {own, common_flags()}) {
+    for (const FlagSpec& flag : list) {
       items.push_back({std::string(flag.name), std::string(flag.help)});
     }
   }
   return items;
 }
 
-std::string completion_script(Shell shell, std::span<const CompletionWord> words) {
+std::string completion_script(Shell shell, std::span<const CompletionCommand> words) {
   if (shell == Shell::kBash) {
     return bash_script(words);
   }
   return zsh_script(words);
 }
 
-ExitCode completion_main(std::span<const CompletionWord> words,
-                         const std::vector<std::string>& arguments, Io& io) {
+ExitCode completion_main(std::span<const CompletionCommand> words,
+                         const std::vector<std::string>& arguments, ConsoleIo& io) {
   if (!arguments.empty() && (arguments[0] == "help" || arguments[0] == "--help")) {
     io.out(kUsage);
     return ExitCode::kDone;

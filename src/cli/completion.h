@@ -7,7 +7,7 @@
 #include <string_view>
 #include <vector>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
@@ -31,7 +31,7 @@ struct Subcommand {
 // A top-level command, such as "kv" or "server". Its subcommands normally come from the table
 // `commands`. A command with its own argument parser instead lists its subcommands in `words` and
 // its flags in `flags`; the shell then offers the same flags for every subcommand.
-struct CompletionWord {
+struct CompletionCommand {
   std::string_view name;
   std::string_view summary;
   std::span<const Command> commands = {};
@@ -40,14 +40,14 @@ struct CompletionWord {
 };
 
 // Returns a command's own flags and the flags that every command accepts, as completion items.
-[[nodiscard]] std::vector<CompletionItem> completion_flags(std::span<const Flag> own);
+[[nodiscard]] std::vector<CompletionItem> completion_flags(std::span<const FlagSpec> own);
 
 enum class Shell : uint8_t { kBash, kZsh };
 
-[[nodiscard]] std::string completion_script(Shell shell, std::span<const CompletionWord> words);
+[[nodiscard]] std::string completion_script(Shell shell, std::span<const CompletionCommand> words);
 
 // Runs `quorate completion bash|zsh`, which prints the script.
-[[nodiscard]] ExitCode completion_main(std::span<const CompletionWord> words,
-                                       const std::vector<std::string>& arguments, Io& io);
+[[nodiscard]] ExitCode completion_main(std::span<const CompletionCommand> words,
+                                       const std::vector<std::string>& arguments, ConsoleIo& io);
 
 }  // namespace quorate::cli

@@ -99,10 +99,10 @@ Status write_file(std::FILE* file, std::string_view bytes, const std::string& pa
   return Status::success();
 }
 
-Result<NewFile> NewFile::open(const std::string& path) {
+Result<AtomicFileWriter> AtomicFileWriter::open(const std::string& path) {
   struct stat about {};
   const bool is_there = ::stat(path.c_str(), &about) == 0;
-  NewFile made;
+  AtomicFileWriter made;
   made.path_ = path;
   made.part_ = !is_there || S_ISREG(about.st_mode) ? path + ".part" : "";
   Result<File> file = create_file(made.part_.empty() ? path : made.part_);
@@ -111,13 +111,13 @@ Result<NewFile> NewFile::open(const std::string& path) {
   return made;
 }
 
-NewFile::~NewFile() {
+AtomicFileWriter::~AtomicFileWriter() {
   if (file_ != nullptr && !part_.empty()) {
     (void)std::remove(part_.c_str());
   }
 }
 
-Status NewFile::finish() {
+Status AtomicFileWriter::finish() {
   const bool is_written = std::fflush(file_.get()) == 0;
   if (!is_written || (!part_.empty() && std::rename(part_.c_str(), path_.c_str()) != 0)) {
     return write_error(path_);

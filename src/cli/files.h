@@ -16,10 +16,10 @@
 
 namespace quorate::cli {
 
-struct CloseFile {
+struct FileCloser {
   void operator()(std::FILE* file) const { (void)std::fclose(file); }
 };
-using File = std::unique_ptr<std::FILE, CloseFile>;
+using File = std::unique_ptr<std::FILE, FileCloser>;
 
 // Reads a whole file. The path "-" is standard input.
 [[nodiscard]] Result<std::string> read_file(const std::string& path);
@@ -47,16 +47,16 @@ class LineReader {
 // sending the request, so that a bad path is reported before the request takes effect.
 [[nodiscard]] Result<File> create_file(const std::string& path);
 [[nodiscard]] Status write_file(std::FILE* file, std::string_view bytes, const std::string& path);
-// NewFile writes to a temporary file, which finish() renames to the given path. An existing file
-// thus stays intact until the new one is complete. A path that is not a regular file (a pipe,
-// /dev/stdout) is written directly.
-class NewFile {
+// AtomicFileWriter writes to a temporary file, which finish() renames to the given path. An
+// existing file thus stays intact until the new one is complete. A path that is not a regular file
+// (a pipe, /dev/stdout) is written directly.
+class AtomicFileWriter {
  public:
-  [[nodiscard]] static Result<NewFile> open(const std::string& path);
-  NewFile() = default;
-  NewFile(NewFile&&) = default;
-  NewFile& operator=(NewFile&&) = default;
-  ~NewFile();
+  [[nodiscard]] static Result<AtomicFileWriter> open(const std::string& path);
+  AtomicFileWriter() = default;
+  AtomicFileWriter(AtomicFileWriter&&) = default;
+  AtomicFileWriter& operator=(AtomicFileWriter&&) = default;
+  ~AtomicFileWriter();
   [[nodiscard]] std::FILE* get() const { return file_.get(); }
   [[nodiscard]] Status finish();
 

@@ -21,7 +21,8 @@ std::vector<char*> pointers_to(std::vector<std::string>& words) {
   return pointers;
 }
 
-ExitCode hand_over_to(const ExternalProgram& program, std::vector<std::string> words, Io& io) {
+ExitCode hand_over_to(const ExternalProgram& program, std::vector<std::string> words,
+                      ConsoleIo& io) {
   words.insert(words.begin(), std::string(program.name));
   const std::vector<char*> arguments = pointers_to(words);
   const std::string beside = path_beside(program);

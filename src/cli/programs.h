@@ -7,7 +7,7 @@
 #include <string_view>
 #include <vector>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
@@ -23,6 +23,6 @@ struct ExternalProgram {
 [[nodiscard]] std::vector<char*> pointers_to(std::vector<std::string>& words);
 // Runs `program` with exec. If the program is not installed, prints an error and returns.
 [[nodiscard]] ExitCode hand_over_to(const ExternalProgram& program, std::vector<std::string> words,
-                                    Io& io);
+                                    ConsoleIo& io);
 
 }  // namespace quorate::cli

@@ -26,7 +26,7 @@ UrlBuilder& UrlBuilder::pass(const Arguments& arguments, std::string_view flag,
   return *this;
 }
 
-UrlBuilder target_of(const Session& session, std::string path) {
+UrlBuilder target_of(const CommandContext& session, std::string path) {
   UrlBuilder target(std::move(path));
   target.pass(session.arguments(), "--keyspace", "keyspace");
   target.pass(session.arguments(), "--fence", "fence");
@@ -34,11 +34,12 @@ UrlBuilder target_of(const Session& session, std::string path) {
   return target;
 }
 
-UrlBuilder target_of_key(const Session& session, std::string_view key, std::string_view verb) {
+UrlBuilder target_of_key(const CommandContext& session, std::string_view key,
+                         std::string_view verb) {
   return target_of(session, "/v1/kv/" + percent_encode(key) + std::string(verb));
 }
 
-UrlBuilder& pass_read_flags(const Session& session, UrlBuilder& target) {
+UrlBuilder& pass_read_flags(const CommandContext& session, UrlBuilder& target) {
   // Always send a consistency level. If a request has none and consensus.minority_reads is on, a
   // node that is cut off from the majority may return a stale value.
   return target
@@ -87,14 +88,15 @@ json::object parse_object(std::string_view text) {
   return json::object();
 }
 
-json::object object_of(const Result<client::Answer>& answer) {
+json::object object_of(const Result<client::HttpResponse>& answer) {
   if (!answer.ok()) {
     return json::object();
   }
   return parse_object(answer->body);
 }
 
-Result<client::Answer> post(Session& session, const std::string& target, const json::object& body) {
+Result<client::HttpResponse> post(CommandContext& session, const std::string& target,
+                                  const json::object& body) {
   return session.write({.method = "POST", .target = target, .body = json::serialize(body)});
 }
 
@@ -138,7 +140,7 @@ std::string shown_span(uint64_t millis) {
   return text;
 }
 
-Result<std::string> read_value(Session& session, size_t word) {
+Result<std::string> read_value(CommandContext& session, size_t word) {
   const Arguments& arguments = session.arguments();
   const std::optional<std::string> file = arguments.value("--file");
   if (file && arguments.words.size() > word) {

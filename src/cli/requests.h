@@ -9,7 +9,7 @@
 #include <string_view>
 
 #include "cli/client/json_bytes.h"
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
@@ -31,13 +31,13 @@ class UrlBuilder {
 };
 
 // Like target_of(), for the path "/v1/kv/KEY". A non-empty `verb` is appended to that path.
-[[nodiscard]] UrlBuilder target_of_key(const Session& session, std::string_view key,
+[[nodiscard]] UrlBuilder target_of_key(const CommandContext& session, std::string_view key,
                                        std::string_view verb = {});
 // Returns a target with `path`, and with the values of --keyspace, --fence and --fence-domain if
 // they were given.
-[[nodiscard]] UrlBuilder target_of(const Session& session, std::string path);
+[[nodiscard]] UrlBuilder target_of(const CommandContext& session, std::string path);
 // Adds the values of --consistency and --bound to the target's query string.
-UrlBuilder& pass_read_flags(const Session& session, UrlBuilder& target);
+UrlBuilder& pass_read_flags(const CommandContext& session, UrlBuilder& target);
 
 // These read a field of a response. A field that is missing or has another type is 0, false or
 // empty.
@@ -50,10 +50,10 @@ UrlBuilder& pass_read_flags(const Session& session, UrlBuilder& target);
 // These parse `text`, or the body of a response, as a JSON object. They return an empty object if
 // the input is anything else.
 [[nodiscard]] boost::json::object parse_object(std::string_view text);
-[[nodiscard]] boost::json::object object_of(const Result<client::Answer>& answer);
+[[nodiscard]] boost::json::object object_of(const Result<client::HttpResponse>& answer);
 // Sends a write with a JSON body.
-[[nodiscard]] Result<client::Answer> post(Session& session, const std::string& target,
-                                          const boost::json::object& body);
+[[nodiscard]] Result<client::HttpResponse> post(CommandContext& session, const std::string& target,
+                                                const boost::json::object& body);
 // Returns a JSON list with an object for each key. The object has the field "key", or "key_base64"
 // if the key is not plain text.
 [[nodiscard]] boost::json::array key_list(const std::vector<std::string>& keys);
@@ -64,12 +64,12 @@ UrlBuilder& pass_read_flags(const Session& session, UrlBuilder& target);
 [[nodiscard]] std::string shown_span(uint64_t millis);
 // Reads a command's value from the positional argument with the index `word`, or from --file. In
 // both places, "-" means standard input. Standard input is also the default.
-[[nodiscard]] Result<std::string> read_value(Session& session, size_t word);
+[[nodiscard]] Result<std::string> read_value(CommandContext& session, size_t word);
 
 // Prints a response or its error, and returns the exit code. With --json it prints the body
 // unchanged, and otherwise the text that `line` returns for the parsed body.
 template <class Line>
-ExitCode show(Session& session, const Result<client::Answer>& answer, Line line) {
+ExitCode show(CommandContext& session, const Result<client::HttpResponse>& answer, Line line) {
   if (!answer.ok()) {
     return session.fail(answer.status());
   }

@@ -31,7 +31,7 @@ struct MetricsSample {
   MetricSums metrics;
 };
 
-struct Node {
+struct MonitoredNode {
   uint64_t id = 0;
   std::string http;
   std::string state;
@@ -49,7 +49,7 @@ double sum(const MetricsSample& sample, std::string_view name) {
 
 // Returns the rate of a counter per second. It is zero before the second refresh, and after a
 // restart, which resets the counter.
-double rate(const Node& node, std::string_view name) {
+double rate(const MonitoredNode& node, std::string_view name) {
   if (!node.before.answered || !node.now.answered) {
     return 0;
   }
@@ -61,44 +61,48 @@ double rate(const Node& node, std::string_view name) {
   return 0;
 }
 
-struct Column {
+struct MetricColumnSpec {
   std::string_view title;
   std::string_view name;  // in JSON
-  double (*value)(const Node& node);
+  double (*value)(const MonitoredNode& node);
   enum class Unit : uint8_t { kCount, kBytes, kPercent } unit = Unit::kCount;
   bool adds_up = true;
 };
 
-using Unit = Column::Unit;
-constexpr Column kColumns[] = {
-    {"leads", "leads", [](const Node& n) { return sum(n.now, "quorate_node_groups_led"); }},
+using Unit = MetricColumnSpec::Unit;
+constexpr MetricColumnSpec kColumns[] = {
+    {"leads", "leads",
+     [](const MonitoredNode& n) { return sum(n.now, "quorate_node_groups_led"); }},
     {"writes/s", "writes_per_second",
-     [](const Node& n) { return rate(n, "quorate_node_proposals_total"); }},
+     [](const MonitoredNode& n) { return rate(n, "quorate_node_proposals_total"); }},
     {"reads/s", "reads_per_second",
-     [](const Node& n) {
+     [](const MonitoredNode& n) {
        return rate(n, "quorate_node_reads_local_total") +
               rate(n, "quorate_node_reads_quorum_total");
      }},
     {"http/s", "http_per_second",
-     [](const Node& n) { return rate(n, "quorate_http_requests_total"); }},
+     [](const MonitoredNode& n) { return rate(n, "quorate_http_requests_total"); }},
     {"resp/s", "resp_per_second",
-     [](const Node& n) { return rate(n, "quorate_resp_commands_total"); }},
+     [](const MonitoredNode& n) { return rate(n, "quorate_resp_commands_total"); }},
     {"syncs/s", "syncs_per_second",
-     [](const Node& n) { return rate(n, "quorate_wal_syncs_total"); }},
+     [](const MonitoredNode& n) { return rate(n, "quorate_wal_syncs_total"); }},
     {"log/s", "log_bytes_per_second",
-     [](const Node& n) { return rate(n, "quorate_wal_written_bytes_total"); }, Unit::kBytes},
+     [](const MonitoredNode& n) { return rate(n, "quorate_wal_written_bytes_total"); },
+     Unit::kBytes},
     {"sent/s", "sent_bytes_per_second",
-     [](const Node& n) { return rate(n, "quorate_net_sent_bytes_total"); }, Unit::kBytes},
-    {"lag", "lag_entries", [](const Node& n) { return sum(n.now, "quorate_node_lag_entries_max"); },
+     [](const MonitoredNode& n) { return rate(n, "quorate_net_sent_bytes_total"); }, Unit::kBytes},
+    {"lag", "lag_entries",
+     [](const MonitoredNode& n) { return sum(n.now, "quorate_node_lag_entries_max"); },
      Unit::kCount, false},
     {"conns", "connections",
-     [](const Node& n) {
+     [](const MonitoredNode& n) {
        return sum(n.now, "quorate_http_connections") + sum(n.now, "quorate_resp_connections");
      }},
     {"memory", "resident_bytes",
-     [](const Node& n) { return sum(n.now, "quorate_process_resident_bytes"); }, Unit::kBytes},
+     [](const MonitoredNode& n) { return sum(n.now, "quorate_process_resident_bytes"); },
+     Unit::kBytes},
     {"cpu", "cpu_percent",
-     [](const Node& n) { return rate(n, "quorate_process_cpu_micros_total") / 10'000; },
+     [](const MonitoredNode& n) { return rate(n, "quorate_process_cpu_micros_total") / 10'000; },
      Unit::kPercent},
 };
 
@@ -108,13 +112,13 @@ constexpr std::string_view kFirstToGo[] = {"sent/s", "log/s",  "syncs/s", "conns
 
 // A lock metric, summed over the whole cluster. Per-node values would jump at every leader change,
 // because each node reports only the locks of the groups that it leads.
-struct LockRow {
+struct LockMetricSpec {
   std::string_view title;
   std::string_view name;  // in JSON
   std::string_view metric;
   bool is_rate = false;
 };
-constexpr LockRow kLockRows[] = {
+constexpr LockMetricSpec kLockRows[] = {
     {"held", "held", "quorate_lock_holds"},
     {"waiting", "waiting", "quorate_lock_waits"},
     {"grants/s", "grants_per_second", "quorate_lock_grants_total", true},
@@ -141,13 +145,13 @@ std::string shown(double value, Unit unit) {
   return text + std::string(kSuffixes[at]);
 }
 
-class Top {
+class TopDashboard {
  public:
-  explicit Top(Session& session) : session_(session) {}
+  explicit TopDashboard(CommandContext& session) : session_(session) {}
 
   // Returns false if no node answered; `problem` has the reason.
   [[nodiscard]] bool refresh(Status& problem) {
-    const Result<client::Answer> answer = session_.call({.target = "/cluster/status"});
+    const Result<client::HttpResponse> answer = session_.call({.target = "/cluster/status"});
     if (!answer.ok()) {
       problem = answer.status();
       return false;
@@ -169,7 +173,7 @@ class Top {
     std::vector<std::vector<std::string>> rows;
     std::vector<std::string> head = {"node", "http", "state"};
     std::vector<std::string> total = {"all", "", ""};
-    for (const Column& column : kColumns) {
+    for (const MetricColumnSpec& column : kColumns) {
       head.emplace_back(column.title);
       double all = 0;
       for (const auto& [id, node] : nodes_) {
@@ -183,7 +187,7 @@ class Top {
     }
     rows.push_back(std::move(total));
     std::string locks = "locks ";
-    for (const LockRow& row : kLockRows) {
+    for (const LockMetricSpec& row : kLockRows) {
       locks += "  " + shown(of_locks(row), Unit::kCount) + " " + std::string(row.title);
     }
     rows = narrowed(std::move(rows), kFirstToGo, width);
@@ -195,20 +199,20 @@ class Top {
     json::array list;
     for (const auto& [id, node] : nodes_) {
       json::object object = {{"node", id}, {"http", node.http}, {"state", state_of(node)}};
-      for (const Column& column : kColumns) {
+      for (const MetricColumnSpec& column : kColumns) {
         object[{column.name.data(), column.name.size()}] = std::lround(column.value(node));
       }
       list.push_back(std::move(object));
     }
     json::object locks;
-    for (const LockRow& row : kLockRows) {
+    for (const LockMetricSpec& row : kLockRows) {
       locks[{row.name.data(), row.name.size()}] = std::lround(of_locks(row));
     }
     return json::serialize(json::object{{"nodes", list}, {"locks", locks}}) + "\n";
   }
 
  private:
-  [[nodiscard]] double of_locks(const LockRow& row) const {
+  [[nodiscard]] double of_locks(const LockMetricSpec& row) const {
     double all = 0;
     double before = 0;
     double seconds = 0;
@@ -229,14 +233,14 @@ class Top {
   }
 
   void take_nodes(const json::array& list) {
-    std::map<uint64_t, Node> fresh;
+    std::map<uint64_t, MonitoredNode> fresh;
     for (const json::value& value : list) {
       if (!value.is_object() || get_bytes(value.get_object(), "state") == "removed") {
         continue;
       }
       const json::object& object = value.get_object();
       const uint64_t id = get_number(object, "id");
-      Node& node = fresh[id];
+      MonitoredNode& node = fresh[id];
       node = std::move(nodes_[id]);
       node.id = id;
       node.http = get_bytes(object, "http");
@@ -245,7 +249,7 @@ class Top {
     nodes_ = std::move(fresh);
   }
 
-  void ask(Node& node) {
+  void ask(MonitoredNode& node) {
     node.before = std::move(node.now);
     node.now = {};
     client::Options options = session_.client_options();
@@ -254,7 +258,8 @@ class Top {
     options.timeout = kAskTimeout;
     options.try_timeout = kAskTimeout;
     client::HttpClient& client = client_of(node, options);
-    const Result<client::Answer> answer = client.call({.target = "/metrics", .idempotent = true});
+    const Result<client::HttpResponse> answer =
+        client.call({.target = "/metrics", .idempotent = true});
     node.now.at = std::chrono::steady_clock::now();
     node.now.answered = answer.ok();
     if (answer.ok()) {
@@ -262,7 +267,7 @@ class Top {
     }
   }
 
-  client::HttpClient& client_of(const Node& node, const client::Options& options) {
+  client::HttpClient& client_of(const MonitoredNode& node, const client::Options& options) {
     std::unique_ptr<client::HttpClient>& client = clients_[node.http];
     if (client == nullptr) {
       client = std::make_unique<client::HttpClient>(options);
@@ -270,7 +275,7 @@ class Top {
     return *client;
   }
 
-  [[nodiscard]] static std::string state_of(const Node& node) {
+  [[nodiscard]] static std::string state_of(const MonitoredNode& node) {
     if (!node.now.answered) {
       return "silent";
     }
@@ -280,9 +285,9 @@ class Top {
     return node.state == "active" ? "ready" : node.state;
   }
 
-  [[nodiscard]] static std::vector<std::string> row_of(const Node& node) {
+  [[nodiscard]] static std::vector<std::string> row_of(const MonitoredNode& node) {
     std::vector<std::string> row = {std::to_string(node.id), node.http, state_of(node)};
-    for (const Column& column : kColumns) {
+    for (const MetricColumnSpec& column : kColumns) {
       row.push_back(node.now.answered ? shown(column.value(node), column.unit) : "-");
     }
     return row;
@@ -304,9 +309,9 @@ class Top {
            std::to_string(groups.size()) + " groups have a leader";
   }
 
-  Session& session_;
+  CommandContext& session_;
   json::object status_;
-  std::map<uint64_t, Node> nodes_;
+  std::map<uint64_t, MonitoredNode> nodes_;
   std::map<std::string, std::unique_ptr<client::HttpClient>> clients_;
 };
 
@@ -324,7 +329,7 @@ Result<uint64_t> positive(const Arguments& arguments, std::string_view flag, uin
   return number;
 }
 
-ExitCode run_top(Session& session) {
+ExitCode run_top(CommandContext& session) {
   const Result<Duration> interval =
       parse_span(session.arguments().value("--interval").value_or("1s"), "--interval",
                  {.min = Duration::millis(100), .max = Duration::seconds(86'400)});
@@ -332,7 +337,7 @@ ExitCode run_top(Session& session) {
   if (!interval.ok() || !count.ok()) {
     return session.usage_error((interval.ok() ? count.status() : interval.status()).message());
   }
-  Top top(session);
+  TopDashboard top(session);
   const bool screen = session.io().out_is_terminal && !session.json();
   // The first sample has no rates yet, so it is not shown.
   for (uint64_t shown = 0, polls = 0; shown < *count; ++polls) {
@@ -360,8 +365,9 @@ ExitCode run_top(Session& session) {
   return ExitCode::kDone;
 }
 
-constexpr Flag kFlags[] = {{"--interval", "DURATION", "time between updates (default: 1s)"},
-                           {"--count", "N", "exit after N updates (default: run until Ctrl-C)"}};
+constexpr FlagSpec kFlags[] = {
+    {"--interval", "DURATION", "time between updates (default: 1s)"},
+    {"--count", "N", "exit after N updates (default: run until Ctrl-C)"}};
 
 const Command kCommand = {
     "top",
@@ -380,9 +386,9 @@ const Command kCommand = {
 
 }  // namespace
 
-std::span<const Flag> top_flags() { return kFlags; }
+std::span<const FlagSpec> top_flags() { return kFlags; }
 
-ExitCode top_main(const std::vector<std::string>& words, Io& io) {
+ExitCode top_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_single(kCommand, words, io);
 }
 

@@ -8,7 +8,8 @@
 
 namespace quorate::cli {
 
-client::ExtraFields passed(const Session& session, FlagNames flags, client::ExtraFields more) {
+client::ExtraFields passed(const CommandContext& session, FlagNames flags,
+                           client::ExtraFields more) {
   for (const std::string_view flag : flags) {
     if (const auto value = session.arguments().value(flag)) {
       std::string name(flag.substr(2));
@@ -19,7 +20,8 @@ client::ExtraFields passed(const Session& session, FlagNames flags, client::Extr
   return more;
 }
 
-Status print_items(Session& session, const client::ResponseBody& page, std::string_view list) {
+Status print_items(CommandContext& session, const client::ResponseBody& page,
+                   std::string_view list) {
   if (!page.tree.get_object().contains(list)) {
     return Status(Code::kInternal, "the response has no " + std::string(list));
   }

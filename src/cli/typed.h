@@ -9,7 +9,7 @@
 #include <string_view>
 
 #include "cli/client/verbs.h"
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
@@ -19,23 +19,23 @@ using FlagNames = std::initializer_list<std::string_view>;
 
 // Converts command-line flags to request fields; for example, --time-limit becomes time_limit. The
 // values are passed on as text for the node to parse.
-[[nodiscard]] client::ExtraFields passed(const Session& session, FlagNames flags,
+[[nodiscard]] client::ExtraFields passed(const CommandContext& session, FlagNames flags,
                                          client::ExtraFields more = {});
 
 // Sends a verb (a declared command or query of a service), with the given command-line flags as
 // further fields. A command gets an idempotency key, so that it takes effect only once.
 template <class V>
-[[nodiscard]] client::ResponseOrError<V> ask(Session& session, const V& verb,
+[[nodiscard]] client::ResponseOrError<V> ask(CommandContext& session, const V& verb,
                                              FlagNames flags = {}) {
   const bool is_query = V::kVerb.http.starts_with("GET");
-  return client::ask(session, verb, is_query ? client::Call() : client::with_key(),
+  return client::ask(session, verb, is_query ? client::HttpRequest() : client::with_key(),
                      passed(session, flags));
 }
 
 // Prints an answer or its error, and returns the exit code. With --json it prints the response body
 // unchanged, and otherwise the text that `line` returns for the answer.
 template <class T, class Line>
-ExitCode show(Session& session, const Result<DecodedResponse<T>>& answer, Line line) {
+ExitCode show(CommandContext& session, const Result<DecodedResponse<T>>& answer, Line line) {
   if (!answer.ok()) {
     return session.fail(answer.status());
   }
@@ -45,10 +45,10 @@ ExitCode show(Session& session, const Result<DecodedResponse<T>>& answer, Line l
 
 // Checks that one page of a listing has the field named `list`. With --json, it also prints each
 // item of that list on its own line.
-[[nodiscard]] Status print_items(Session& session, const client::ResponseBody& page,
+[[nodiscard]] Status print_items(CommandContext& session, const client::ResponseBody& page,
                                  std::string_view list);
 template <class T>
-[[nodiscard]] Status print_items(Session& session, const Result<DecodedResponse<T>>& page,
+[[nodiscard]] Status print_items(CommandContext& session, const Result<DecodedResponse<T>>& page,
                                  std::string_view list) {
   if (!page.ok()) {
     return page.status();

@@ -32,7 +32,7 @@ struct VerbCommand {
   std::string usage = {};
   std::string help = {};
   std::deque<std::string> texts = {};  // owns the strings that `flags` refer to
-  std::vector<Flag> flags = {};
+  std::vector<FlagSpec> flags = {};
 };
 
 namespace {
@@ -41,10 +41,10 @@ namespace {
 constexpr std::pair<std::string_view, std::string_view> kShellWords[] = {
     {"list", "ls"}, {"drop", "rm"}, {"getmany", "get-many"}, {"putmany", "put-many"}};
 
-constexpr Flag kFenceFlag = {"--fence", "LOCK=TOKEN",
-                             "reject the write if a later holder of the lock has written here"};
-constexpr Flag kDomainFlag = {"--fence-domain", "N",
-                              "the domain of the lock in --fence (default: 0)"};
+constexpr FlagSpec kFenceFlag = {"--fence", "LOCK=TOKEN",
+                                 "reject the write if a later holder of the lock has written here"};
+constexpr FlagSpec kDomainFlag = {"--fence-domain", "N",
+                                  "the domain of the lock in --fence (default: 0)"};
 
 std::string_view name_of(const verb::Verb& verb) {
   const std::string_view name = verb::word_of(verb);
@@ -162,7 +162,8 @@ Status put_flag(const FieldInfo& field, const std::string& flag, const std::stri
 }
 
 // Builds the HTTP request from the command line: its path, its query string and its JSON body.
-Status read_call(const VerbCommand& command, const Session& session, client::Call& call) {
+Status read_call(const VerbCommand& command, const CommandContext& session,
+                 client::HttpRequest& call) {
   const Arguments& arguments = session.arguments();
   json::object body;
   std::string path = command.route.pattern;
@@ -270,7 +271,7 @@ std::string list_fields(const json::object& answer) {
 
 // Prints the items that the request could not process. `verb.undone` names the response field that
 // lists them. Returns true if there are such items, in which case the command fails.
-bool tell_undone(const verb::Verb& verb, const json::object& answer, Session& session) {
+bool tell_undone(const verb::Verb& verb, const json::object& answer, CommandContext& session) {
   const json::array& undone = get_list(answer, verb.undone);
   for (const json::value& each : undone) {
     session.io().error(std::string(verb.undone) + ": " + std::string(each.as_string()) + "\n");
@@ -286,28 +287,29 @@ std::string flag_of(const FieldInfo& field) {
   return name;
 }
 
-Flag flag_for(const FieldInfo& field, std::deque<std::string>& texts) {
+FlagSpec flag_for(const FieldInfo& field, std::deque<std::string>& texts) {
   return {texts.emplace_back(flag_of(field)), value_of(field),
           texts.emplace_back(without_stop(field.rule->text))};
 }
 
 std::string summary_text_of(const verb::Verb& verb, const json::object& answer) {
-  if (verb.said.empty()) {
+  if (verb.cli_text.empty()) {
     return list_fields(answer);
   }
-  return fill(verb.said, answer);
+  return fill(verb.cli_text, answer);
 }
 
-ExitCode run_verb(const VerbCommand& command, Session& session) {
-  client::Call call;
+ExitCode run_verb(const VerbCommand& command, CommandContext& session) {
+  client::HttpRequest call;
   if (const Status status = read_call(command, session, call); !status.ok()) {
     return session.usage_error(status.message());
   }
   const verb::Verb& verb = command.verb->verb;
-  const Result<client::Answer> answer =
+  const Result<client::HttpResponse> answer =
       command.verb->is_query ? session.call(std::move(call)) : session.write(std::move(call));
-  const ExitCode exit = show(
-      session, answer, [&verb](const json::object& said) { return summary_text_of(verb, said); });
+  const ExitCode exit = show(session, answer, [&verb](const json::object& response_json) {
+    return summary_text_of(verb, response_json);
+  });
   const bool has_undone = tell_undone(verb, object_of(answer), session);
   return exit == ExitCode::kDone && has_undone ? ExitCode::kRefused : exit;
 }

@@ -12,7 +12,7 @@
 #include <string>
 #include <vector>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 #include "verb/schema.h"
 #include "verb/service_info.h"
 
@@ -23,14 +23,14 @@ namespace quorate::cli {
 // freed.
 [[nodiscard]] std::vector<Command> verb_commands(const verb::ServiceInfo& service,
                                                  std::span<const Command> exceptions);
-[[nodiscard]] ExitCode run_verb(const VerbCommand& command, Session& session);
+[[nodiscard]] ExitCode run_verb(const VerbCommand& command, CommandContext& session);
 
 // Returns the name of the flag for a field, such as "--keep-ttl" for keep_ttl.
 [[nodiscard]] std::string flag_of(const verb::FieldInfo& field);
 // Returns the command-line flag for a field, including the help text. The result points to strings
 // that are added to `texts`, so `texts` must outlive the result.
-[[nodiscard]] Flag flag_for(const verb::FieldInfo& field, std::deque<std::string>& texts);
-// Formats a response for people, with the verb's template (Verb::said). Without a template, it
+[[nodiscard]] FlagSpec flag_for(const verb::FieldInfo& field, std::deque<std::string>& texts);
+// Formats a response for people, with the verb's template (Verb::cli_text). Without a template, it
 // lists the fields.
 [[nodiscard]] std::string summary_text_of(const verb::Verb& verb,
                                           const boost::json::object& answer);

@@ -46,7 +46,7 @@ class CacheFront {
   // Returns true if this node has a cached response for the key that `line` identifies, and may
   // serve it now.
   [[nodiscard]] virtual bool holds(LineId line) const = 0;
-  [[nodiscard]] virtual NodeStats stats() const = 0;
+  [[nodiscard]] virtual NodeCacheStats stats() const = 0;
 };
 
 }  // namespace quorate::coherence

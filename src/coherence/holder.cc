@@ -26,7 +26,7 @@ Duration with_margin(Duration lease) {
 
 // Returns how long a key may be cached if its remaining TTL is `left`. The cached copy must not
 // outlive the key, so a quarter is kept as a safety margin: the leader's clock may run 12.5 % fast
-// while it is being corrected (env/steady_clock.h), and the nodes' monotonic clocks may drift.
+// while it is being corrected (env/slewing_clock.h), and the nodes' monotonic clocks may drift.
 Duration certain_part(Duration left) { return left / 4 * 3; }
 
 }  // namespace
@@ -67,7 +67,7 @@ CacheHolder::Miss CacheHolder::miss(const LineQuery& asked, ReaderId reader, Ins
   ++region_of(asked.region).counts.misses;
   const auto current = current_.find(asked.line);
   if (current != current_.end()) {
-    Request& request = requests_.at(current->second);
+    PendingFill& request = requests_.at(current->second);
     if (request.query == asked.query) {
       request.later.push_back(reader);
       return {current->second, false};
@@ -78,21 +78,21 @@ CacheHolder::Miss CacheHolder::miss(const LineQuery& asked, ReaderId reader, Ins
     request.is_void = true;
   }
   const RequestId id = next_request_++;
-  requests_.emplace(id, Request{.group = asked.group,
-                                .line = asked.line,
-                                .region = asked.region,
-                                .query = std::string(asked.query),
-                                .sent = now,
-                                .first = {reader},
-                                .later = {}});
+  requests_.emplace(id, PendingFill{.group = asked.group,
+                                    .line = asked.line,
+                                    .region = asked.region,
+                                    .query = std::string(asked.query),
+                                    .sent = now,
+                                    .first = {reader},
+                                    .later = {}});
   current_.insert_or_assign(asked.line, id);
   return {id, true};
 }
 
-CacheHolder::Request CacheHolder::extract_request(RequestId id) {
+CacheHolder::PendingFill CacheHolder::extract_request(RequestId id) {
   const auto found = requests_.find(id);
   ASSERT(found != requests_.end(), "the request is unknown or has already completed");
-  Request request = std::move(found->second);
+  PendingFill request = std::move(found->second);
   requests_.erase(found);
   const auto current = current_.find(request.line);
   if (current != current_.end() && current->second == id) {
@@ -103,7 +103,7 @@ CacheHolder::Request CacheHolder::extract_request(RequestId id) {
 
 CacheHolder::FillResult CacheHolder::filled(RequestId id, NodeId home, const FillHeader& fill,
                                             std::string_view answer, Instant now) {
-  const Request request = extract_request(id);
+  const PendingFill request = extract_request(id);
   region_of(request.region).counts.messages += home == self_ ? 0 : kMessagesEach;
   FillResult result{request.first, request.later};
   if (fill.keep) {
@@ -135,11 +135,11 @@ CacheHolder::FillResult CacheHolder::filled(RequestId id, NodeId home, const Fil
 }
 
 CacheHolder::FillResult CacheHolder::failed(RequestId id) {
-  const Request request = extract_request(id);
+  const PendingFill request = extract_request(id);
   return {request.first, request.later};
 }
 
-void CacheHolder::keep(const Request& request, uint32_t scope, Duration left,
+void CacheHolder::keep(const PendingFill& request, uint32_t scope, Duration left,
                        std::string_view answer) {
   erase(request.line);
   Region& region = region_of(request.region);

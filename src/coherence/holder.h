@@ -113,7 +113,7 @@ class CacheHolder {
     // valid only while the copy matches. Changing the number thus invalidates all of them.
     uint64_t number = 0;
   };
-  struct Request {
+  struct PendingFill {
     GroupId group;
     LineId line;
     uint32_t region = 0;
@@ -129,8 +129,8 @@ class CacheHolder {
   [[nodiscard]] bool is_good(const CacheLine& line, Instant now) const;
   [[nodiscard]] uint32_t lease_of(NodeId home);
   [[nodiscard]] uint32_t scope_of(uint32_t lease, GroupId group);
-  void keep(const Request& request, uint32_t scope, Duration left, std::string_view answer);
-  [[nodiscard]] Request extract_request(RequestId id);
+  void keep(const PendingFill& request, uint32_t scope, Duration left, std::string_view answer);
+  [[nodiscard]] PendingFill extract_request(RequestId id);
   void make_void(LineId line);
   void make_void(GroupId group);
   void erase(LineId id);
@@ -148,7 +148,7 @@ class CacheHolder {
   // Maps a lease (an index into leases_) and a group to an index into scopes_.
   std::map<std::pair<uint32_t, GroupId>, uint32_t> scope_places_;
   uint64_t next_scope_ = 1;
-  std::map<RequestId, Request> requests_;
+  std::map<RequestId, PendingFill> requests_;
   // For each cache key, the request that is in flight to the leader. Further readers of that key
   // wait for this request instead of sending their own.
   std::unordered_map<LineId, RequestId, LineHash> current_;

@@ -30,7 +30,7 @@ void CacheHome::begin(GroupId id, Instant writes_from) {
   if (id.value() >= groups_.size()) {
     groups_.resize(id.value() + 1);
   }
-  std::unique_ptr<Group>& group = groups_[id.value()];
+  std::unique_ptr<GroupDirectory>& group = groups_[id.value()];
   if (group != nullptr && !MUTANT(cache_sessions_survive_elections)) {
     // Other nodes may still have values that they cached when this node last led the group. Another
     // leader may have changed those values since. Starting a new lease session invalidates them
@@ -38,13 +38,13 @@ void CacheHome::begin(GroupId id, Instant writes_from) {
     for_each_place(group->anybody, [this](size_t place) { give_up(place); });
   }
   std::erase(held_, id);
-  group = std::make_unique<Group>();
+  group = std::make_unique<GroupDirectory>();
   group->leads = true;
   group->writes_from = MUTANT(cache_new_home_writes_at_once) ? Instant() : writes_from;
 }
 
 void CacheHome::end(GroupId id, Instant now) {
-  Group* const group = group_at(id);
+  GroupDirectory* const group = group_at(id);
   if (group == nullptr || !group->leads) {
     return;
   }
@@ -58,7 +58,7 @@ void CacheHome::end(GroupId id, Instant now) {
 // ---- reads --------------------------------------------------------------------------------------
 
 std::optional<uint64_t> CacheHome::keep(GroupId id, LineId line, NodeId reader, Instant now) {
-  Group& group = *group_at(id);
+  GroupDirectory& group = *group_at(id);
   const bool is_changing = group.busy_wholly != 0 || group.busy.contains(line);
   const std::optional<size_t> place = place_of(reader);
   if (!place.has_value() || (is_changing && !MUTANT(cache_keeps_during_a_write))) {
@@ -74,7 +74,7 @@ std::optional<uint64_t> CacheHome::keep(GroupId id, LineId line, NodeId reader, 
   group.anybody |= bit_of(*place);
   group.holders[line] |= bit_of(*place);
   group.kept_at = now;
-  Peer& peer = peers_[*place];
+  HolderLease& peer = peers_[*place];
   peer.is_in_use = true;
   return peer.session;
 }
@@ -88,8 +88,8 @@ CacheHome::Ticket CacheHome::begin_write(GroupId id, TouchedLines touched, Insta
   return open(id, {.touched = std::move(touched), .begun = now}, now);
 }
 
-CacheHome::Ticket CacheHome::open(GroupId id, Write write, Instant now) {
-  Group& group = *group_at(id);
+CacheHome::Ticket CacheHome::open(GroupId id, PendingWrite write, Instant now) {
+  GroupDirectory& group = *group_at(id);
   write.ticket = next_number_++;
   if (write.touched.everything) {
     ++group.busy_wholly;
@@ -114,8 +114,9 @@ CacheHome::Ticket CacheHome::open(GroupId id, Write write, Instant now) {
     // an invalidation.
     return ticket;
   }
-  const auto opened = std::find_if(group.writes.begin(), group.writes.end(),
-                                   [ticket](const Write& each) { return each.ticket == ticket; });
+  const auto opened =
+      std::find_if(group.writes.begin(), group.writes.end(),
+                   [ticket](const PendingWrite& each) { return each.ticket == ticket; });
   if (opened != group.writes.end()) {
     if (opened->owed != 0) {
       ++stats_.delayed;
@@ -130,7 +131,7 @@ bool CacheHome::may_propose(GroupId id, Ticket ticket, Instant now) {
     return true;
   }
   resolve_writes(id, now);
-  Group& group = *group_at(id);
+  GroupDirectory& group = *group_at(id);
   // The write must wait until no node can serve the old value from its cache. This leader does not
   // know what was cached under earlier leaders, so their cache leases must have expired too.
   const bool is_free =
@@ -146,16 +147,16 @@ void CacheHome::proposed(GroupId id, Ticket ticket, Index index) {
 
 void CacheHome::withdraw(GroupId id, Ticket ticket) {
   if (ticket != 0) {
-    Group& group = *group_at(id);
-    Write& write = find(group, ticket);
+    GroupDirectory& group = *group_at(id);
+    PendingWrite& write = find(group, ticket);
     close(group, write);
     group.writes.erase(group.writes.begin() + (&write - group.writes.data()));
   }
 }
 
 void CacheHome::applied(GroupId id, Index through) {
-  Group& group = *group_at(id);
-  std::erase_if(group.writes, [&](const Write& write) {
+  GroupDirectory& group = *group_at(id);
+  std::erase_if(group.writes, [&](const PendingWrite& write) {
     const bool is_applied = !write.index.none() && write.index <= through;
     if (is_applied) {
       close(group, write);
@@ -165,7 +166,7 @@ void CacheHome::applied(GroupId id, Index through) {
 }
 
 // Called when a write was applied or withdrawn. Allows nodes to cache the affected keys again.
-void CacheHome::close(Group& group, const Write& write) {
+void CacheHome::close(GroupDirectory& group, const PendingWrite& write) {
   for (const LineId line : write.touched.lines) {
     const auto busy = group.busy.find(line);
     if (--busy->second == 0) {
@@ -182,9 +183,10 @@ void CacheHome::close(Group& group, const Write& write) {
   }
 }
 
-CacheHome::Write& CacheHome::find(Group& group, Ticket ticket) {
-  const auto found = std::find_if(group.writes.begin(), group.writes.end(),
-                                  [ticket](const Write& write) { return write.ticket == ticket; });
+CacheHome::PendingWrite& CacheHome::find(GroupDirectory& group, Ticket ticket) {
+  const auto found =
+      std::find_if(group.writes.begin(), group.writes.end(),
+                   [ticket](const PendingWrite& write) { return write.ticket == ticket; });
   ASSERT(found != group.writes.end(), "no pending write has this ticket");
   return *found;
 }
@@ -201,8 +203,8 @@ void CacheHome::drop_all(GroupId id, Instant now) {
 // Stops waiting for the acknowledgements of nodes whose lease has expired, since they can no longer
 // serve their cached responses.
 void CacheHome::resolve_writes(GroupId id, Instant now) {
-  Group& group = *group_at(id);
-  for (Write& write : group.writes) {
+  GroupDirectory& group = *group_at(id);
+  for (PendingWrite& write : group.writes) {
     for_each_place(write.owed, [&](size_t place) {
       if (peers_[place].lease_end <= now) {
         give_up(place);
@@ -215,7 +217,7 @@ void CacheHome::resolve_writes(GroupId id, Instant now) {
 
 // Records that the write no longer has to wait for the node peers_[place], because that node has
 // stopped serving the affected values from its cache.
-void CacheHome::settled(Group& group, Write& write, size_t place) {
+void CacheHome::settled(GroupDirectory& group, PendingWrite& write, size_t place) {
   write.owed &= ~bit_of(place);
   if (write.touched.everything) {
     // The node has dropped all cached responses of the group, so no other pending write needs to
@@ -223,7 +225,7 @@ void CacheHome::settled(Group& group, Write& write, size_t place) {
     // invalidations only to the nodes that may have cached something (`anybody`), and the next line
     // removes the node from that set.
     group.anybody &= ~bit_of(place);
-    for (Write& other : group.writes) {
+    for (PendingWrite& other : group.writes) {
       other.owed &= ~bit_of(place);
     }
   }
@@ -239,7 +241,7 @@ void CacheHome::settled(Group& group, Write& write, size_t place) {
 // the new session number with its next lease, and then discards everything that it has cached from
 // this leader (rule 10 in docs/internals/cache.md).
 void CacheHome::give_up(size_t place) {
-  Peer& peer = peers_[place];
+  HolderLease& peer = peers_[place];
   if (peer.is_in_use && !MUTANT(cache_sessions_survive_their_holder)) {
     ++peer.session;
     ++stats_.given_up;
@@ -248,8 +250,8 @@ void CacheHome::give_up(size_t place) {
 }
 
 void CacheHome::end_drops(GroupId id) {
-  Group& group = *group_at(id);
-  std::erase_if(group.writes, [&group](const Write& write) {
+  GroupDirectory& group = *group_at(id);
+  std::erase_if(group.writes, [&group](const PendingWrite& write) {
     const bool is_over = write.is_drop && write.owed == 0;
     if (is_over) {
       close(group, write);
@@ -268,7 +270,7 @@ void CacheHome::end_drops(GroupId id) {
 
 std::optional<size_t> CacheHome::place_of(NodeId node) {
   const auto found = std::find_if(peers_.begin(), peers_.end(),
-                                  [node](const Peer& peer) { return peer.node == node; });
+                                  [node](const HolderLease& peer) { return peer.node == node; });
   if (found != peers_.end()) {
     return static_cast<size_t>(found - peers_.begin());
   }
@@ -280,7 +282,7 @@ std::optional<size_t> CacheHome::place_of(NodeId node) {
 }
 
 std::optional<LeaseGrant> CacheHome::renew(NodeId holder, const LeaseRequest& renew, Instant now,
-                                           Leadership& leadership) {
+                                           LeadershipCheck& leadership) {
   const std::optional<size_t> place = place_of(holder);
   if (!place.has_value()) {
     return std::nullopt;
@@ -294,7 +296,7 @@ std::optional<LeaseGrant> CacheHome::renew(NodeId holder, const LeaseRequest& re
   if (!may) {
     return std::nullopt;
   }
-  Peer& peer = peers_[*place];
+  HolderLease& peer = peers_[*place];
   peer.lease_end = now + options_.lease;
   peer.is_in_use = true;
   note_waits(*place);
@@ -305,7 +307,7 @@ std::optional<LeaseGrant> CacheHome::renew(NodeId holder, const LeaseRequest& re
 // now have to wait until the new lease expires.
 void CacheHome::note_waits(size_t place) {
   for (const GroupId id : held_) {
-    for (const Write& write : group_at(id)->writes) {
+    for (const PendingWrite& write : group_at(id)->writes) {
       if ((write.owed & bit_of(place)) != 0) {
         stats_.longest_wait = std::max(stats_.longest_wait, peers_[place].lease_end - write.begun);
       }
@@ -313,9 +315,9 @@ void CacheHome::note_waits(size_t place) {
   }
 }
 
-bool CacheHome::may_renew(GroupId id, size_t place, Instant now, Leadership& leadership) {
+bool CacheHome::may_renew(GroupId id, size_t place, Instant now, LeadershipCheck& leadership) {
   resolve_writes(id, now);
-  const Group* const group = group_at(id);
+  const GroupDirectory* const group = group_at(id);
   if (group == nullptr || (group->anybody & bit_of(place)) == 0) {
     return true;
   }
@@ -326,7 +328,7 @@ bool CacheHome::may_renew(GroupId id, size_t place, Instant now, Leadership& lea
   // its lease. A write waits for either the acknowledgement or the expiry of the lease, so further
   // renewals could block the write forever.
   bool may = true;
-  for (const Write& write : group->writes) {
+  for (const PendingWrite& write : group->writes) {
     if ((write.owed & bit_of(place)) != 0) {
       send(id, write, place);
       may = may &&
@@ -344,13 +346,13 @@ bool CacheHome::is_leased(NodeId holder, Instant now) {
   return place.has_value() && peers_[*place].lease_end - now > options_.lease / 2;
 }
 
-void CacheHome::acknowledged(NodeId holder, const Acknowledgement& acknowledgement) {
+void CacheHome::acknowledged(NodeId holder, const InvalidationAck& acknowledgement) {
   const std::optional<size_t> place = place_of(holder);
-  Group* const group = group_at(acknowledgement.group);
+  GroupDirectory* const group = group_at(acknowledgement.group);
   if (!place.has_value() || group == nullptr) {
     return;
   }
-  for (Write& write : group->writes) {
+  for (PendingWrite& write : group->writes) {
     // An acknowledgement counts only for the invalidation with the same number. A delayed
     // acknowledgement of an older invalidation proves nothing, because the node may have cached the
     // key again since.
@@ -363,10 +365,10 @@ void CacheHome::acknowledged(NodeId holder, const Acknowledgement& acknowledgeme
   end_drops(acknowledgement.group);
 }
 
-void CacheHome::send(GroupId id, const Write& write, size_t place) {
+void CacheHome::send(GroupId id, const PendingWrite& write, size_t place) {
   Invalidation invalidation{write.ticket, id, write.touched.everything};
   if (!invalidation.everything) {
-    const Group& group = *group_at(id);
+    const GroupDirectory& group = *group_at(id);
     for (const LineId line : write.touched.lines) {
       const auto holders = group.holders.find(line);
       if (holders != group.holders.end() && (holders->second & bit_of(place)) != 0) {

@@ -31,9 +31,9 @@ namespace quorate::coherence {
 
 // Lets a CacheHome check that this node still leads a group.
 
-class Leadership {
+class LeadershipCheck {
  public:
-  virtual ~Leadership() = default;
+  virtual ~LeadershipCheck() = default;
   // Returns true if this node holds a valid leader lease for the group. An idle group stops its
   // heartbeats, and so has no lease. In that case this call returns false and wakes the group, so
   // that a later call can succeed.
@@ -80,14 +80,14 @@ class CacheHome {
   void end(GroupId group, Instant now);
   // True if writes to the group must go through begin_write().
   [[nodiscard]] bool watches(GroupId group) const {
-    const Group* const known = group_at(group);
+    const GroupDirectory* const known = group_at(group);
     return known != nullptr && known->leads;
   }
 
   // Returns true once the leases of all earlier leaders have expired. Until then, other nodes may
   // still serve cached responses that this leader does not know about.
   [[nodiscard]] bool may_serve(GroupId group, Instant now) const {
-    const Group* const known = group_at(group);
+    const GroupDirectory* const known = group_at(group);
     return known == nullptr || !known->leads || now >= known->writes_from;
   }
 
@@ -112,10 +112,10 @@ class CacheHome {
   // Handles a lease renewal. Returns the grant, or nothing if the node gets no lease now. Also
   // resends the invalidations that the node has not acknowledged.
   [[nodiscard]] std::optional<LeaseGrant> renew(NodeId holder, const LeaseRequest& renew,
-                                                Instant now, Leadership& leadership);
+                                                Instant now, LeadershipCheck& leadership);
   // Returns true if the node `holder` has more than half of its cache lease left.
   [[nodiscard]] bool is_leased(NodeId holder, Instant now);
-  void acknowledged(NodeId holder, const Acknowledgement& acknowledgement);
+  void acknowledged(NodeId holder, const InvalidationAck& acknowledgement);
   [[nodiscard]] std::vector<OutgoingInvalidation> take_sendings();
 
   [[nodiscard]] HomeStats stats() const;
@@ -124,7 +124,7 @@ class CacheHome {
   using PeerMask = uint64_t;  // a set of nodes: bit i stands for peers_[i], whose "place" is i
   static constexpr size_t kPlacesMax = 64;
 
-  struct Peer {
+  struct HolderLease {
     NodeId node;
     uint64_t session = 0;
     // When the peer's cache lease expires, by this node's clock. The peer itself considers the
@@ -132,7 +132,7 @@ class CacheHome {
     Instant lease_end;
     bool is_in_use = false;  // the peer got a line or a lease in this session
   };
-  struct Write {
+  struct PendingWrite {
     Ticket ticket = 0;
     TouchedLines touched = {};
     PeerMask owed = 0;  // nodes that have not acknowledged the invalidation yet
@@ -140,7 +140,7 @@ class CacheHome {
     Index index = {};      // the write's log index; zero until it is proposed
     bool is_drop = false;  // not a real write: it only makes nodes drop their lines
   };
-  struct Group {
+  struct GroupDirectory {
     bool leads = false;
     Instant writes_from;
     Instant kept_at;  // when a node was last allowed to cache a response of this group
@@ -149,35 +149,35 @@ class CacheHome {
         busy;                  // for each line, the number of unapplied writes
     uint32_t busy_wholly = 0;  // unapplied writes that may change every line
     PeerMask anybody = 0;      // nodes that may have cached any line of the group
-    std::vector<Write> writes;
+    std::vector<PendingWrite> writes;
   };
 
-  [[nodiscard]] Group* group_at(GroupId id) const {
+  [[nodiscard]] GroupDirectory* group_at(GroupId id) const {
     if (id.value() >= groups_.size()) {
       return nullptr;
     }
     return groups_[id.value()].get();
   }
   [[nodiscard]] std::optional<size_t> place_of(NodeId node);
-  [[nodiscard]] Ticket open(GroupId id, Write write, Instant now);
-  static void close(Group& group, const Write& write);
+  [[nodiscard]] Ticket open(GroupId id, PendingWrite write, Instant now);
+  static void close(GroupDirectory& group, const PendingWrite& write);
   void drop_all(GroupId id, Instant now);
   void resolve_writes(GroupId id, Instant now);
-  static void settled(Group& group, Write& write, size_t place);
+  static void settled(GroupDirectory& group, PendingWrite& write, size_t place);
   void give_up(size_t place);
   void end_drops(GroupId id);
   void note_waits(size_t place);
-  [[nodiscard]] bool may_renew(GroupId id, size_t place, Instant now, Leadership& leadership);
-  void send(GroupId id, const Write& write, size_t place);
-  [[nodiscard]] static Write& find(Group& group, Ticket ticket);
+  [[nodiscard]] bool may_renew(GroupId id, size_t place, Instant now, LeadershipCheck& leadership);
+  void send(GroupId id, const PendingWrite& write, size_t place);
+  [[nodiscard]] static PendingWrite& find(GroupDirectory& group, Ticket ticket);
 
   const Options options_;
   uint64_t next_number_;
-  std::vector<Peer> peers_;
+  std::vector<HolderLease> peers_;
   // The records of the groups that this node leads, indexed by group id; other elements are null.
   // After a loss of leadership, a record stays until the other nodes have dropped their cached
   // responses of that group.
-  std::vector<std::unique_ptr<Group>> groups_;
+  std::vector<std::unique_ptr<GroupDirectory>> groups_;
   std::vector<GroupId> held_;  // groups whose responses some node may have cached
   std::vector<OutgoingInvalidation> sendings_;
   HomeStats stats_;

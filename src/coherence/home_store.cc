@@ -64,9 +64,9 @@ Result<HomeRequest> decode_home_request(std::string_view bytes) {
     request.room.entries_max = reader.varint();
     request.room.bytes_max = reader.varint();
     const uint8_t eviction = reader.u8();
-    const std::string_view once = reader.raw(state::CommandKey::kBytes);
+    const std::string_view once = reader.raw(state::IdempotencyKey::kBytes);
     if (reader.ok()) {
-      request.once.key = state::CommandKey::from_bytes(once);
+      request.once.key = state::IdempotencyKey::from_bytes(once);
     }
     request.once.fingerprint = reader.varint();
     request.once.item = reader.varint();
@@ -97,13 +97,13 @@ Result<HomeAnswer> decode_home_answer(std::string_view bytes) {
   Reader reader(bytes);
   HomeAnswer answer;
   const uint8_t state = reader.u8();
-  answer.state = static_cast<HomeAnswer::State>(state);
+  answer.state = static_cast<HomeAnswer::KeyState>(state);
   answer.is_done = reader.u8() != 0;
   answer.number = reader.varint();
   answer.count = reader.varint();
   answer.expires = reader.stamp();
   answer.value = reader.rest();
-  if (!reader.ok() || state > static_cast<uint8_t>(HomeAnswer::State::kRepeated)) {
+  if (!reader.ok() || state > static_cast<uint8_t>(HomeAnswer::KeyState::kRepeated)) {
     return Status(Code::kCorrupted, "cannot decode the response of the home node of a cached key");
   }
   return answer;
@@ -111,7 +111,7 @@ Result<HomeAnswer> decode_home_answer(std::string_view bytes) {
 
 namespace {
 
-using Known = HomeAnswer::State;
+using Known = HomeAnswer::KeyState;
 using Step = HomeRequest::Verb;
 
 // The maximum number of values that one kSweep or kDrain request removes. The limit keeps the

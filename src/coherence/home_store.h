@@ -51,9 +51,9 @@ inline constexpr int kNumberBits = 40;
 
 // Identifies a client's write, so that the group's leader applies it only once.
 struct WriteId {
-  state::CommandKey key = {};  // the call's idempotency key; if unset, retries are not detected
-  uint64_t fingerprint = 0;    // hash of the call; detects a key reused for another request
-  uint64_t item = 0;           // the position of the write in a batch
+  state::IdempotencyKey key = {};  // the call's idempotency key; if unset, retries are not detected
+  uint64_t fingerprint = 0;        // hash of the call; detects a key reused for another request
+  uint64_t item = 0;               // the position of the write in a batch
   // In a retry, an upper bound on the time since the first attempt; otherwise zero. The leader uses
   // it to tell whether it would still remember that attempt.
   Duration age = {};
@@ -108,14 +108,14 @@ struct HomeRequest {
 
 struct HomeAnswer {
   // The state of the key after the request, as far as the group's leader knows.
-  enum class State : uint8_t {
+  enum class KeyState : uint8_t {
     kUnknown = 0,  // not cached; the backing store may have a value
     kAbsent = 1,   // there is no value anywhere
     kValue = 2,
     kClaimed = 3,
     kRepeated = 4,  // a retry; the other fields repeat the first response
   };
-  State state = State::kUnknown;
+  KeyState state = KeyState::kUnknown;
   bool is_done = false;  // the condition held, or the claim was granted
   uint64_t number = 0;   // the number of the key's value or claim, used as its version
   uint64_t count = 0;    // the number of removed values
@@ -219,7 +219,7 @@ class HomeStore {
   struct Item final : CacheLine {
     GroupId group = {};
     uint32_t region_number = 0;
-    HomeAnswer::State state = HomeAnswer::State::kUnknown;  // never kClaimed
+    HomeAnswer::KeyState state = HomeAnswer::KeyState::kUnknown;  // never kClaimed
     uint64_t number = 0;
     Stamp expires = Stamp::never();
     uint64_t claim = 0;
@@ -237,7 +237,7 @@ class HomeStore {
     [[nodiscard]] std::string_view key() const { return query; }
     [[nodiscard]] bool is_claimed(Stamp now) const { return claim != 0 && now < claimed_until; }
     [[nodiscard]] bool has_value(Stamp now) const {
-      return state == HomeAnswer::State::kValue && now < expires;
+      return state == HomeAnswer::KeyState::kValue && now < expires;
     }
   };
   using Keys = std::map<std::string_view, std::unique_ptr<Item>>;  // the keys point into the items

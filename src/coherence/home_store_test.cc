@@ -187,7 +187,7 @@ TEST_F(HomeStoreTest, a_retry_is_refused_if_the_backing_store_may_have_its_first
                 .key = "k",
                 .ttl = Duration::seconds(5),
                 .waits = true,
-                .once = {.key = state::CommandKey::of("first")}};
+                .once = {.key = state::IdempotencyKey::of("first")}};
   EXPECT_EQ(say(write), "done");
   write.once.age = Duration::seconds(7);
   const RegionEpoch place{0, RegionEpoch::RegionStage::kOpen};
@@ -285,7 +285,7 @@ TEST(HomeRequestBytes, every_message_round_trips) {
       EXPECT_FALSE(decode_home_request(std::string_view(bytes).substr(0, size)).ok());
     }
   }
-  const HomeAnswer answer{HomeAnswer::State::kValue, true, 5, 6, Stamp::from_millis(7), "v"};
+  const HomeAnswer answer{HomeAnswer::KeyState::kValue, true, 5, 6, Stamp::from_millis(7), "v"};
   std::string bytes;
   encode(answer, bytes);
   EXPECT_EQ(*decode_home_answer(bytes), answer);

@@ -19,7 +19,7 @@ constexpr NodeId kFirst(2);
 constexpr NodeId kSecond(3);
 constexpr Duration kGranted = Duration::millis(150);
 
-class HomeTest : public ::testing::Test, protected Leadership {
+class HomeTest : public ::testing::Test, protected LeadershipCheck {
  protected:
   HomeTest() {
     home.begin(kLed, Instant());
@@ -46,7 +46,7 @@ class HomeTest : public ::testing::Test, protected Leadership {
     home.applied(kLed, Index(index_));
   }
   // Returns the nodes that invalidations were sent to.
-  std::vector<NodeId> told() {
+  std::vector<NodeId> notified_nodes() {
     std::vector<NodeId> nodes;
     for (const CacheHome::OutgoingInvalidation& sending : home.take_sendings()) {
       nodes.push_back(sending.to);
@@ -66,14 +66,14 @@ class HomeTest : public ::testing::Test, protected Leadership {
 
 TEST_F(HomeTest, a_write_to_an_uncached_key_is_proposed_immediately) {
   EXPECT_TRUE(may_propose(write()));
-  EXPECT_EQ(told(), Nodes{});
+  EXPECT_EQ(notified_nodes(), Nodes{});
 }
 
 TEST_F(HomeTest, a_write_waits_for_each_node_that_caches_its_key) {
   ASSERT_TRUE(read(kFirst));
   ASSERT_TRUE(read(kSecond));
   const CacheHome::Ticket ticket = write();
-  EXPECT_EQ(told(), (Nodes{kFirst, kSecond}));
+  EXPECT_EQ(notified_nodes(), (Nodes{kFirst, kSecond}));
   home.acknowledged(kFirst, {ticket, kLed});
   EXPECT_FALSE(may_propose(ticket));
   home.acknowledged(kSecond, {ticket, kLed});
@@ -128,10 +128,10 @@ TEST_F(HomeTest, cache_lines_survive_an_expired_lease_if_nothing_was_written) {
 TEST_F(HomeTest, an_overdue_invalidation_is_resent_and_blocks_lease_renewal) {
   ASSERT_TRUE(read(kFirst));
   const CacheHome::Ticket ticket = write();
-  EXPECT_EQ(told(), Nodes{kFirst});
+  EXPECT_EQ(notified_nodes(), Nodes{kFirst});
   now = now + Duration::millis(20);
   EXPECT_NE(renew(kFirst), 0u);
-  EXPECT_EQ(told(), Nodes{kFirst});
+  EXPECT_EQ(notified_nodes(), Nodes{kFirst});
   now = now + Duration::millis(40);
   EXPECT_EQ(renew(kFirst), 0u);
   home.acknowledged(kFirst, {ticket, kLed});
@@ -187,7 +187,7 @@ TEST_F(HomeTest, a_write_that_may_change_everything_waits_for_all_holders_of_the
   ASSERT_TRUE(home.keep(kLed, LineId(6), kSecond, now).has_value());
   ASSERT_NE(renew(kSecond), 0u);
   const CacheHome::Ticket ticket = home.begin_write(kLed, {.everything = true}, now);
-  EXPECT_EQ(told(), (Nodes{kFirst, kSecond}));
+  EXPECT_EQ(notified_nodes(), (Nodes{kFirst, kSecond}));
   EXPECT_FALSE(home.keep(kLed, LineId(7), kFirst, now).has_value());
   home.acknowledged(kFirst, {ticket, kLed});
   home.acknowledged(kSecond, {ticket, kLed});
@@ -245,10 +245,10 @@ TEST_F(HomeTest, a_group_without_new_reads_for_a_minute_is_invalidated) {
   ASSERT_TRUE(read(kFirst));
   now = now + Duration::millis(59'900);
   (void)renew(kFirst);
-  EXPECT_EQ(told(), Nodes{});
+  EXPECT_EQ(notified_nodes(), Nodes{});
   now = now + Duration::millis(100);
   (void)renew(kFirst);
-  EXPECT_FALSE(told().empty());
+  EXPECT_FALSE(notified_nodes().empty());
 }
 
 TEST_F(HomeTest, a_node_beyond_the_limit_of_tracked_holders_may_not_cache) {

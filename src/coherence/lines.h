@@ -33,7 +33,7 @@ struct TouchedLines {
 };
 
 // Describes a response that may be cached.
-struct Cacheable {
+struct CacheableResponse {
   static constexpr Duration kForever = Duration::nanos(INT64_MAX);
 
   LineId line;

@@ -30,7 +30,7 @@ void write(Writer& writer, const Invalidation& invalidation) {
   }
 }
 
-void write(Writer& writer, const Acknowledgement& acknowledgement) {
+void write(Writer& writer, const InvalidationAck& acknowledgement) {
   writer.u64(acknowledgement.number);
   writer.id(acknowledgement.group);
 }
@@ -41,7 +41,7 @@ Instant read_instant(Reader& reader) {
 
 Duration read_duration(Reader& reader) {
   const uint64_t micros = reader.varint();
-  if (micros > static_cast<uint64_t>(Cacheable::kForever.micros())) {
+  if (micros > static_cast<uint64_t>(CacheableResponse::kForever.micros())) {
     reader.fail();
     return {};
   }
@@ -66,7 +66,7 @@ void read(Reader& reader, Invalidation& invalidation) {
   }
 }
 
-void read(Reader& reader, Acknowledgement& acknowledgement) {
+void read(Reader& reader, InvalidationAck& acknowledgement) {
   acknowledgement.number = reader.u64();
   acknowledgement.group = reader.id<GroupId>();
 }
@@ -99,7 +99,7 @@ Result<Message> decode_message(std::string_view bytes) {
     case 0: return read_whole<LeaseRequest>(reader);
     case 1: return read_whole<LeaseGrant>(reader);
     case 2: return read_whole<Invalidation>(reader);
-    case 3: return read_whole<Acknowledgement>(reader);
+    case 3: return read_whole<InvalidationAck>(reader);
     default: return Status(Code::kCorrupted, "a cache message has an unknown kind");
   }
 }

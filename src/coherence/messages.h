@@ -7,7 +7,7 @@
 //     |------ LeaseRequest(sent) ---->|      with the heartbeats between nodes
 //     |<-- LeaseGrant(sent, session) -|
 //     |<----- Invalidation #n --------|      before a write, and again with each renewal
-//     |------ Acknowledgement #n ---->|
+//     |------ InvalidationAck #n ---->|
 #pragma once
 
 #include <cstdint>
@@ -40,7 +40,7 @@ struct LeaseGrant {
   bool operator==(const LeaseGrant&) const = default;
 };
 
-// Tells a node to drop cached responses. The node replies with an Acknowledgement that has the same
+// Tells a node to drop cached responses. The node replies with an InvalidationAck that has the same
 // `number`.
 struct Invalidation {
   uint64_t number = 0;
@@ -50,13 +50,13 @@ struct Invalidation {
   bool operator==(const Invalidation&) const = default;
 };
 
-struct Acknowledgement {
+struct InvalidationAck {
   uint64_t number = 0;
   GroupId group;
-  bool operator==(const Acknowledgement&) const = default;
+  bool operator==(const InvalidationAck&) const = default;
 };
 
-using Message = std::variant<LeaseRequest, LeaseGrant, Invalidation, Acknowledgement>;
+using Message = std::variant<LeaseRequest, LeaseGrant, Invalidation, InvalidationAck>;
 
 void encode(const Message& message, std::string& out);
 [[nodiscard]] Result<Message> decode_message(std::string_view bytes);
@@ -66,7 +66,7 @@ void encode(const Message& message, std::string& out);
 struct FillHeader {
   bool keep = false;  // if false, do not cache, and ignore the other fields
   uint64_t session = 0;
-  Duration left = Cacheable::kForever;
+  Duration left = CacheableResponse::kForever;
   Duration lease = {};  // a new lease, from when the request was sent; zero if none
   bool operator==(const FillHeader&) const = default;
 };

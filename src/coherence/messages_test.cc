@@ -15,7 +15,7 @@ const Message kMessages[] = {
     LeaseGrant{Instant::from_nanos(12'345), 77, Duration::millis(150)},
     Invalidation{9, GroupId(300), false, {LineId(1), LineId(~uint64_t{0})}},
     Invalidation{10, GroupId(1), true, {}},
-    Acknowledgement{9, GroupId(300)},
+    InvalidationAck{9, GroupId(300)},
 };
 
 TEST(cache_messages, every_message_round_trips) {

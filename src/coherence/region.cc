@@ -38,7 +38,7 @@ void Region::added(CacheLine& line) {
   if (line.scope.at >= by_scope_.size()) {
     by_scope_.resize(line.scope.at + 1);
   }
-  InScope& in_scope = by_scope_[line.scope.at];
+  ScopeLines& in_scope = by_scope_[line.scope.at];
   in_scope = {line.scope.number, lines_of(line.scope) + 1};
 }
 

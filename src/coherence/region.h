@@ -33,7 +33,7 @@ namespace quorate::coherence {
 // Identifies the lease ("scope") under which a cache entry was cached. `at` is the lease's index in
 // CacheHolder::scopes_, and `number` is the lease's generation at the time of caching. The entry
 // becomes invalid when the generation changes.
-struct ScopeRef {
+struct LeaseScopeRef {
   uint32_t at = 0;
   uint64_t number = 0;
 };
@@ -43,7 +43,7 @@ class Region;
 struct CacheLine {
   LineId id;
   Region* region = nullptr;
-  ScopeRef scope = {};
+  LeaseScopeRef scope = {};
   Instant end = Instant::never();  // when the cached data expires
   std::string query = {};          // the full query, compared on a hit in case `id` collides
   std::string answer = {};
@@ -97,8 +97,8 @@ class Region {
   // Must be called before the cache entry is erased or changes its size.
   void removing(CacheLine& line);
   // A cache entry is valid only under the lease with which it was cached. Returns the number of
-  // entries for this lease and generation (see ScopeRef).
-  [[nodiscard]] uint64_t lines_of(ScopeRef scope) const {
+  // entries for this lease and generation (see LeaseScopeRef).
+  [[nodiscard]] uint64_t lines_of(LeaseScopeRef scope) const {
     const bool is_known = scope.at < by_scope_.size() && by_scope_[scope.at].number == scope.number;
     if (!is_known) {
       return 0;
@@ -118,7 +118,7 @@ class Region {
   void promote(CacheLine& line);
   void remember(LineId id);
 
-  struct InScope {
+  struct ScopeLines {
     // Counts the cache entries of one lease. A new generation of the lease invalidates all earlier
     // entries, so `lines` counts only those of the newest generation seen so far, `number`.
     uint64_t number = 0;
@@ -126,7 +126,7 @@ class Region {
   };
 
   RegionOptions options_;
-  std::vector<InScope> by_scope_;
+  std::vector<ScopeLines> by_scope_;
   LineQueue small_;  // only for S3-FIFO
   LineQueue main_;   // with LRU: ordered by last read
   // The ghost queue of S3-FIFO: ids recently evicted from small_, oldest first. An id can appear

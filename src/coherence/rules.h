@@ -24,8 +24,8 @@ struct CachingRule {
   // the state to which the command is applied. A command that cannot be decoded adds no ids.
   void (*add_touched)(std::string_view command, TouchedLines& touched) = nullptr;
   // Returns nothing if the response to the query must not be cached.
-  std::optional<Cacheable> (*cacheable)(const state::AnyMachine& machine, std::string_view query,
-                                        Stamp now) = nullptr;
+  std::optional<CacheableResponse> (*cacheable)(const state::AnyMachine& machine,
+                                                std::string_view query, Stamp now) = nullptr;
 };
 
 class CachingRules {
@@ -61,9 +61,10 @@ class CachingRules {
     }
     return touched;
   }
-  [[nodiscard]] std::optional<Cacheable> cacheable(state::ServiceId service,
-                                                   const state::AnyMachine& machine,
-                                                   std::string_view query, Stamp now) const {
+  [[nodiscard]] std::optional<CacheableResponse> cacheable(state::ServiceId service,
+                                                           const state::AnyMachine& machine,
+                                                           std::string_view query,
+                                                           Stamp now) const {
     const CachingRule& rule = rules_[static_cast<size_t>(service)];
     if (rule.cacheable == nullptr) {
       return std::nullopt;

@@ -47,7 +47,7 @@ struct HomeStats {
   Duration longest_wait = {};  // an upper bound on how long any write waited for a node
 };
 
-struct NodeStats {
+struct NodeCacheStats {
   std::map<uint32_t, RegionStats> regions;
   HomeStats home;
   uint64_t acknowledgements = 0;  // invalidations that this node acknowledged

@@ -19,7 +19,7 @@ constexpr GroupId kWalked(1);
 constexpr NodeId kHomeNode(9);
 constexpr CacheHolder::LineQuery kKey{kWalked, LineId(5), 0, "get k"};
 
-class Trio : private Leadership {
+class Trio : private LeadershipCheck {
  public:
   Trio() {
     home_.begin(kWalked, Instant());
@@ -90,7 +90,7 @@ TEST(cache_line_states, a_replicated_key_is_shared_and_invalidated_across_three_
 }
 
 // Node 2 is the home of a key that is not in any log. Writes are saved later (write-behind).
-class Owned : private Leadership {
+class Owned : private LeadershipCheck {
  public:
   Owned() {
     home_.begin(kWalked, Instant());

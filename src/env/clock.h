@@ -13,7 +13,7 @@ class Clock {
   // paused.
   [[nodiscard]] virtual Instant now() const = 0;
   // Returns the wall time, which may jump in either direction. The timestamps of log entries come
-  // from env/steady_clock.h, which reads this time and smooths the jumps.
+  // from env/slewing_clock.h, which reads this time and smooths the jumps.
   [[nodiscard]] virtual Stamp wall() const = 0;
 };
 

@@ -110,7 +110,7 @@ struct ClusterStatus {
   return peers;
 }
 
-struct NodeRequest {
+struct AddNodeRequest {
   NodeId id;  // if none, the next free id is assigned
   std::string raft_address = {};
   std::string http_address = {};
@@ -120,7 +120,7 @@ struct NodeRequest {
 
 // The result of a change to the cluster: how many replicas and leaders have to move. The moves
 // happen afterwards, and ClusterStatus shows their progress.
-struct PlannedMoves {
+struct PlannedMoveCounts {
   NodeId node;
   uint64_t replicas_to_move = 0;
   uint64_t leaders_to_move = 0;
@@ -129,7 +129,7 @@ struct PlannedMoves {
 
 class Admin {
  public:
-  using Done = UniqueFunction<void(Result<PlannedMoves>)>;
+  using Done = UniqueFunction<void(Result<PlannedMoveCounts>)>;
   virtual ~Admin() = default;
 
   [[nodiscard]] virtual ClusterStatus status() = 0;
@@ -155,7 +155,7 @@ class Admin {
   // Records the time of a completed backup in a metric, for alerts about overdue backups.
   virtual void note_backup() = 0;
 
-  virtual void add_node(const NodeRequest& request, Done done) = 0;
+  virtual void add_node(const AddNodeRequest& request, Done done) = 0;
   // Moves the node's replicas to other nodes, and then removes it. `force` removes the node at
   // once, for a machine that will not come back.
   virtual void remove_node(NodeId node, bool force, Done done) = 0;

@@ -5,8 +5,8 @@
 #include "http/arguments.h"
 #include "http/connection.h"
 #include "http/credentials.h"
-#include "http/live_exchange.h"
 #include "http/shared.h"
+#include "http/socket_exchange.h"
 
 namespace quorate::http {
 
@@ -57,7 +57,7 @@ std::string destruction_of(const Request& request) {
 
 // True for requests that change the cluster itself, or the settings of an object. The audit log
 // records them.
-bool changes_cluster(const LiveExchange& exchange) {
+bool changes_cluster(const SocketExchange& exchange) {
   const Router::Route* const route = exchange.route();
   return route != nullptr &&
          (route->text.access == RouteAccess::kAdmin || route->text.administers) &&
@@ -65,8 +65,8 @@ bool changes_cluster(const LiveExchange& exchange) {
 }
 
 // Returns an error if the node's present state does not allow an administrative request, or one
-// that bypasses the checks of node::Requests.
-Status check_administration(const listener::Authenticator& gate, const LiveExchange& exchange) {
+// that bypasses the checks of node::RequestDispatcher.
+Status check_administration(const listener::Authenticator& gate, const SocketExchange& exchange) {
   const bool changes = changes_cluster(exchange);
   const RouteDoc& route = exchange.route()->text;
   if (changes || route.access == RouteAccess::kAdmin || route.exports) {
@@ -112,7 +112,7 @@ void Connection::turn_away(const Status& status) {
   fail(std::move(response));
 }
 
-void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
+void Connection::enter_gate(const std::shared_ptr<SocketExchange>& exchange) {
   if (shared_->options.gate == nullptr) {
     enter_open(exchange);
   } else {
@@ -125,7 +125,7 @@ void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
 
 // A stream, a long poll or a throttled read can last far longer than the rights of its client.
 void Connection::recheck_rights(Instant now) {
-  const std::shared_ptr<LiveExchange> exchange = admitted_.lock();
+  const std::shared_ptr<SocketExchange> exchange = admitted_.lock();
   if (exchange == nullptr || exchange->request().caller == nullptr) {
     return;
   }
@@ -142,7 +142,7 @@ void Connection::recheck_rights(Instant now) {
                                });
 }
 
-void Connection::end_recheck(LiveExchange& exchange, const Result<CallerRef>& checked) {
+void Connection::end_recheck(SocketExchange& exchange, const Result<CallerRef>& checked) {
   is_rechecking_ = false;
   recheck_at_ = shared_->now() + listener::Authenticator::kRecheckInterval;
   // If this node cannot read the list of users right now, the client keeps its old rights.
@@ -173,7 +173,7 @@ void Connection::end_recheck(LiveExchange& exchange, const Result<CallerRef>& ch
 // A request is admitted again after each wait in a queue, because its token may have been revoked
 // meanwhile. REQUIRES: the server exists.
 void Connection::admit(const std::weak_ptr<Server::SharedState>& server,
-                       const std::shared_ptr<LiveExchange>& exchange) {
+                       const std::shared_ptr<SocketExchange>& exchange) {
   const Result<listener::Credentials> credentials =
       shown_in(exchange->request().header("Authorization").value_or(""));
   if (!credentials.ok()) {
@@ -209,7 +209,7 @@ void Connection::admit(const std::weak_ptr<Server::SharedState>& server,
       });
 }
 
-void Connection::enter_open(const std::shared_ptr<LiveExchange>& exchange) {
+void Connection::enter_open(const std::shared_ptr<SocketExchange>& exchange) {
   const std::optional<HostAllowlist>& hosts = shared_->options.hosts;
   const std::string_view host = exchange->request().header("Host").value_or("");
   if (hosts.has_value() && !hosts->takes(host)) {
@@ -230,14 +230,15 @@ void Connection::enter_open(const std::shared_ptr<LiveExchange>& exchange) {
 
 // A destructive request is written to the audit log before it runs, because it may take effect even
 // if this node never learns the outcome.
-void Connection::note_if_destructive(listener::Authenticator* gate, const LiveExchange& exchange) {
+void Connection::note_if_destructive(listener::Authenticator* gate,
+                                     const SocketExchange& exchange) {
   const Request& request = exchange.request();
   if (request.caller != nullptr && exchange.route()->text.destroys) {
     gate->note(request.caller->name(), request.peer, destruction_of(request), "asked");
   }
 }
 
-void Connection::note(const LiveExchange& exchange, int status) {
+void Connection::note(const SocketExchange& exchange, int status) {
   const bool turned_away = status == 401 || status == 403;
   if (shared_->options.gate == nullptr || !(turned_away || changes_cluster(exchange))) {
     return;

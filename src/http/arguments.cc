@@ -147,16 +147,16 @@ std::optional<std::string_view> argument(const Request& request, std::string_vie
   return request.header(header);
 }
 
-Status check_query(const Request& request, std::span<const Parameter> known) {
+Status check_query(const Request& request, std::span<const ParameterDoc> known) {
   for (const auto& [name, value] : request.query) {
-    if (std::any_of(known.begin(), known.end(), [&name = name](const Parameter& parameter) {
-          return parameter.in == ParameterIn::kQuery && parameter.name == name;
+    if (std::any_of(known.begin(), known.end(), [&name = name](const ParameterDoc& parameter) {
+          return parameter.in == ParameterLocation::kQuery && parameter.name == name;
         })) {
       continue;
     }
     std::string names;
-    for (const Parameter& parameter : known) {
-      if (parameter.in == ParameterIn::kQuery) {
+    for (const ParameterDoc& parameter : known) {
+      if (parameter.in == ParameterLocation::kQuery) {
         names.append(names.empty() ? "" : ", ").append(parameter.name);
       }
     }
@@ -291,7 +291,7 @@ Result<Duration> read_timeout(const Request& request) {
 
 // Derives the key for deduplication from the client's Idempotency-Key, the user, the method and the
 // path. The path is decoded first, because a retry may percent-encode it differently.
-state::CommandKey key_of(const Request& request, std::string_view name) {
+state::IdempotencyKey key_of(const Request& request, std::string_view name) {
   const std::string_view path = request.target.substr(0, request.target.find('?'));
   return state::scoped_key(
       {request.caller == nullptr ? std::string_view() : request.caller->name(),
@@ -412,7 +412,8 @@ Result<json::object> read_body(const Request& request,
 }
 
 Result<std::optional<std::string_view>> bytes_field(const json::object& object,
-                                                    std::string_view name, Arena& arena) {
+                                                    std::string_view name,
+                                                    DecodedBytesArena& arena) {
   const std::string coded_name = std::string(name) + "_base64";
   Result<std::optional<std::string>> text = text_field(object, name);
   RETURN_IF_ERROR(text);

@@ -25,7 +25,7 @@
 namespace quorate::http {
 
 // Owns the bytes that base64 fields decode to. It must outlive the commands that refer to them.
-using Arena = std::deque<std::string>;
+using DecodedBytesArena = std::deque<std::string>;
 
 // Unwraps results and keeps the first error, so that a function can read all parts of a
 // request and check for an error once.
@@ -55,7 +55,7 @@ class FirstError {
 
 // The options that are common to all service calls.
 struct CallOptions {
-  state::CommandKey key = {};  // Idempotency-Key
+  state::IdempotencyKey key = {};  // Idempotency-Key
   Duration timeout = {};
   const Caller* caller = nullptr;
 };
@@ -88,7 +88,7 @@ struct CallOptions {
 
 // Refuses query parameters that are not among the known ones, so that a typing error is not ignored
 // silently.
-[[nodiscard]] Status check_query(const Request& request, std::span<const Parameter> known);
+[[nodiscard]] Status check_query(const Request& request, std::span<const ParameterDoc> known);
 
 // Parses the body as a JSON object; an empty body is an empty object.
 [[nodiscard]] Result<boost::json::object> parse_object(std::string_view body);
@@ -112,7 +112,7 @@ struct CallOptions {
 // "<name>_base64". Returns nullopt if both fields are missing. The result points into `arena`.
 [[nodiscard]] Result<std::optional<std::string_view>> bytes_field(const boost::json::object& object,
                                                                   std::string_view name,
-                                                                  Arena& arena);
+                                                                  DecodedBytesArena& arena);
 
 // Writes the bytes as the string field `name`. If they are not plain text, it writes them in
 // base64, in a field with the suffix "_base64".

@@ -15,13 +15,13 @@ namespace {
 namespace json = boost::json;
 using AccessKind = AccessAdmin::Kind;
 
-struct RightName {
+struct PermissionName {
   std::string_view name;
   uint8_t bit;
 };
-constexpr RightName kRights[] = {
+constexpr PermissionName kRights[] = {
     {"read", rights::kRead}, {"write", rights::kWrite}, {"admin", rights::kAdmin}};
-constexpr RightName kCategories[] = {{"dangerous", rights::kDangerous}};
+constexpr PermissionName kCategories[] = {{"dangerous", rights::kDangerous}};
 
 // ---- reading -----------------------------------------------------------------------------------
 
@@ -45,13 +45,13 @@ Result<state::ServiceId> read_service(const std::string& name) {
 
 // Converts a JSON list of names to a bit mask. Returns nullopt if the value is not a list, or if it
 // has a name that is not in `names`.
-std::optional<uint8_t> bits_of(const json::value& list, std::span<const RightName> names) {
+std::optional<uint8_t> bits_of(const json::value& list, std::span<const PermissionName> names) {
   if (!list.is_array()) {
     return std::nullopt;
   }
   uint8_t bits = 0;
   for (const json::value& value : list.get_array()) {
-    const auto named = std::ranges::find_if(names, [&value](const RightName& each) {
+    const auto named = std::ranges::find_if(names, [&value](const PermissionName& each) {
       return value.is_string() && std::string_view(value.get_string()) == each.name;
     });
     if (named == names.end()) {
@@ -120,10 +120,10 @@ Result<AccessAdmin::Grants> read_grants(const json::object& object) {
 
 // ---- writing -----------------------------------------------------------------------------------
 
-void write_bits(std::string_view field, uint8_t bits, std::span<const RightName> names,
+void write_bits(std::string_view field, uint8_t bits, std::span<const PermissionName> names,
                 JsonWriter& json) {
   json.key(field).begin_array();
-  for (const RightName& each : names) {
+  for (const PermissionName& each : names) {
     if ((bits & each.bit) != 0) {
       json.text(each.name);
     }
@@ -178,7 +178,7 @@ Status list(AccessAdmin& access, const Request& request, const Responder& respon
   const state::ReadMode mode = read(read_mode(request));
   RETURN_IF_ERROR(read.status());
   access.list(kind, std::string(request.query_value("after").value_or("")), mode,
-              [responder](const Result<AccessPage>& page) {
+              [responder](const Result<PrincipalPage>& page) {
                 if (!page.ok()) {
                   responder.fail(page.status());
                   return;
@@ -232,7 +232,7 @@ Status create_token(AccessAdmin& access, const Request& request, const Responder
 }
 
 Status audit_head(AccessAdmin& access, const Request&, const Responder& responder) {
-  const AuditHead head = access.audit();
+  const AuditChainHead head = access.audit();
   send_object(responder, [&](JsonWriter& json) {
     json.field("on", head.on).field("lines", head.lines).field("chain", head.chain);
   });
@@ -245,7 +245,7 @@ void write_rights(const Request& request, state::ServiceId id, JsonWriter& json)
   const std::string prefix(request.query_value("prefix").value_or(""));
   const Caller::AccessScope place = {.service = static_cast<uint8_t>(id)};
   json.key("may").begin_array();
-  for (const RightName& right : kRights) {
+  for (const PermissionName& right : kRights) {
     if (request.caller == nullptr || request.caller->may(right.bit, place, prefix)) {
       json.text(right.name);
     }
@@ -278,18 +278,18 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr Parameter kAccessName[] = {
-    {"name", ParameterIn::kPath, "string", "Name of the user or token."}};
-constexpr Parameter kListed[] = {
-    {"after", ParameterIn::kQuery, "string", "The last name of the previous page."},
-    {"consistency", ParameterIn::kQuery, "string",
+constexpr ParameterDoc kAccessName[] = {
+    {"name", ParameterLocation::kPath, "string", "Name of the user or token."}};
+constexpr ParameterDoc kListed[] = {
+    {"after", ParameterLocation::kQuery, "string", "The last name of the previous page."},
+    {"consistency", ParameterLocation::kQuery, "string",
      "linearizable (default), follower, bounded, eventual."},
-    {"bound", ParameterIn::kQuery, "string",
+    {"bound", ParameterLocation::kQuery, "string",
      "With consistency=bounded: how stale the list may be."}};
-constexpr Parameter kRightsOver[] = {
-    {"service", ParameterIn::kQuery, "string",
+constexpr ParameterDoc kRightsOver[] = {
+    {"service", ParameterLocation::kQuery, "string",
      "Also return the caller's rights in this service, in the field \"may\"."},
-    {"prefix", ParameterIn::kQuery, "string",
+    {"prefix", ParameterLocation::kQuery, "string",
      "Return the rights for names with this prefix. Default: all names."}};
 constexpr std::string_view kUserExample =
     R"({"password":"...","grants":[{"service":"kv","prefix":"app/","rights":["read","write"],)"

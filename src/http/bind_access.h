@@ -20,18 +20,19 @@
 
 namespace quorate::http {
 
-struct AccessPage {
+struct PrincipalPage {
   std::vector<meta::Principal> principals;
   bool more = false;
 };
 
-struct AuditHead {
+struct AuditChainHead {
   bool on = false;
   uint64_t lines = 0;
   std::string chain = {};
 };
 
-// The operations on users and tokens that these routes need. server::NodeAccess implements them.
+// The operations on users and tokens that these routes need. server::PrincipalAdmin implements
+// them.
 class AccessAdmin {
  public:
   using Kind = meta::PrincipalKind;
@@ -39,7 +40,7 @@ class AccessAdmin {
   virtual ~AccessAdmin() = default;
 
   virtual void list(Kind kind, const std::string& after, state::ReadMode mode,
-                    UniqueFunction<void(Result<AccessPage>)> done) = 0;
+                    UniqueFunction<void(Result<PrincipalPage>)> done) = 0;
   // An empty password keeps the current one.
   virtual void put_user(const std::string& name, const std::string& password, const Grants& grants,
                         UniqueFunction<void(Status)> done) = 0;
@@ -47,7 +48,7 @@ class AccessAdmin {
   virtual void create_token(const std::string& name, const Grants& grants, Duration ttl,
                             UniqueFunction<void(Result<std::string>)> done) = 0;
   virtual void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) = 0;
-  [[nodiscard]] virtual AuditHead audit() = 0;
+  [[nodiscard]] virtual AuditChainHead audit() = 0;
 };
 
 // `access` must outlive the router.

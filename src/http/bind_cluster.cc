@@ -181,7 +181,7 @@ Status get_metrics_json(Admin& admin, const Request&, const Responder& responder
 // ---- changes to the cluster ---------------------------------------------------------------------
 
 Admin::Done answer_with(const Responder& responder) {
-  return [responder](Result<PlannedMoves> changed) {
+  return [responder](Result<PlannedMoveCounts> changed) {
     if (!changed.ok()) {
       responder.fail(changed.status());
       return;
@@ -229,7 +229,7 @@ bool is_address(std::string_view text) {
          });
 }
 
-Status check_addresses(const NodeRequest& node) {
+Status check_addresses(const AddNodeRequest& node) {
   for (const auto& [name, address] :
        {std::pair("raft", &node.raft_address), std::pair("http", &node.http_address),
         std::pair("resp", &node.resp_address)}) {
@@ -241,7 +241,7 @@ Status check_addresses(const NodeRequest& node) {
   return Status::success();
 }
 
-Status read_node(const Request& request, NodeRequest& node) {
+Status read_node(const Request& request, AddNodeRequest& node) {
   FirstError read;
   const boost::json::object body =
       read(read_body(request, {"id", "raft", "http", "resp", "weight"}));
@@ -266,7 +266,7 @@ Status read_node(const Request& request, NodeRequest& node) {
 }
 
 Status add_node(Admin& admin, const Request& request, const Responder& responder) {
-  NodeRequest node;
+  AddNodeRequest node;
   RETURN_IF_ERROR(read_node(request, node));
   admin.add_node(node, answer_with(responder));
   return Status::success();
@@ -310,7 +310,7 @@ Status transfer(Admin& admin, const Request& request, const Responder& responder
   Admin::Done answer = answer_with(responder);
   admin.transfer_leadership(
       group, target,
-      [responder, leader, answer = std::move(answer)](Result<PlannedMoves> changed) mutable {
+      [responder, leader, answer = std::move(answer)](Result<PlannedMoveCounts> changed) mutable {
         if (changed.ok() || changed.status().code() != Code::kNotLeader) {
           answer(std::move(changed));
           return;
@@ -334,7 +334,7 @@ Status rebalance(Admin& admin, const Request&, const Responder& responder) {
 }
 
 Status finalize_upgrade(Admin& admin, const Request&, const Responder& responder) {
-  admin.finalize_upgrade([&admin, responder](Result<PlannedMoves> changed) {
+  admin.finalize_upgrade([&admin, responder](Result<PlannedMoveCounts> changed) {
     if (!changed.ok()) {
       return responder.fail(changed.status());
     }
@@ -376,10 +376,11 @@ Status set_leader_zones(Admin& admin, const Request& request, const Responder& r
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr Parameter kIdParameters[] = {{"id", ParameterIn::kPath, "integer", "The node's number."}};
-constexpr Parameter kRemoveParameters[] = {
-    {"id", ParameterIn::kPath, "integer", "The node's number."},
-    {"force", ParameterIn::kQuery, "boolean",
+constexpr ParameterDoc kIdParameters[] = {
+    {"id", ParameterLocation::kPath, "integer", "The node's number."}};
+constexpr ParameterDoc kRemoveParameters[] = {
+    {"id", ParameterLocation::kPath, "integer", "The node's number."},
+    {"force", ParameterLocation::kQuery, "boolean",
      "Remove the node at once, without moving its replicas first. Use this for a machine that will "
      "not come back."}};
 constexpr std::string_view kChangedExample =

@@ -40,14 +40,14 @@ std::string_view content_type_of(std::string_view name) {
 
 // A static file, with a compressed copy for each Content-Encoding that makes it smaller. The file
 // is compressed once, not for each request.
-struct File {
+struct StaticFile {
   std::string_view type;
   std::string tag;
   std::map<ContentEncoding, std::string> bodies;
 };
 
-File file_of(std::string_view name, std::string bytes) {
-  File file;
+StaticFile file_of(std::string_view name, std::string bytes) {
+  StaticFile file;
   file.type = content_type_of(name);
   file.tag = "\"" + std::to_string(hash64(bytes)) + "\"";
   for (const ContentEncoding coding : {ContentEncoding::kGzip, ContentEncoding::kZstd}) {
@@ -70,7 +70,7 @@ class AssetFiles {
     }
   }
 
-  [[nodiscard]] const File* find(const std::string& name) {
+  [[nodiscard]] const StaticFile* find(const std::string& name) {
     if (!directory_.empty()) {
       read(name);
     }
@@ -91,10 +91,10 @@ class AssetFiles {
   }
 
   const std::string directory_;
-  std::map<std::string, File, std::less<>> files_;
+  std::map<std::string, StaticFile, std::less<>> files_;
 };
 
-void send(const File* file, std::string_view caching, const Request& request,
+void send(const StaticFile* file, std::string_view caching, const Request& request,
           const Responder& responder) {
   if (file == nullptr) {
     responder.fail(Status(Code::kNotFound, "the web console has no such file"));
@@ -126,9 +126,10 @@ void send(const File* file, std::string_view caching, const Request& request,
 }
 
 constexpr std::string_view kGroup = "Console";
-constexpr Parameter kView[] = {
-    {"view", ParameterIn::kPath, "string", "Name of the view; only the browser interprets it."}};
-constexpr Parameter kName[] = {{"name", ParameterIn::kPath, "string", "Name of the file."}};
+constexpr ParameterDoc kView[] = {{"view", ParameterLocation::kPath, "string",
+                                   "Name of the view; only the browser interprets it."}};
+constexpr ParameterDoc kName[] = {
+    {"name", ParameterLocation::kPath, "string", "Name of the file."}};
 constexpr RouteDoc kPages[] = {{.method = Method::kGet,
                                 .pattern = "/",
                                 .group = kGroup,

@@ -23,27 +23,28 @@ constexpr verb::Rule kWaitRule = {.text =
                                       "How long to wait if there is no result yet, such as 20s."};
 constexpr verb::Field kWait = {.name = "wait", .rule = kWaitRule};
 
-constexpr Parameter kFenceParameter = {"fence", ParameterIn::kQuery, "string",
-                                       "LOCK=TOKEN: reject the write if a later holder of the lock "
-                                       "has written here. Alternative: the header Quorate-Fence."};
-constexpr Parameter kDomainParameter = {"fence_domain", ParameterIn::kQuery, "integer",
-                                        "The domain of the lock in `fence` (default: 0)."};
-constexpr Parameter kConsistencyParameter = {
-    "consistency", ParameterIn::kQuery, "string",
+constexpr ParameterDoc kFenceParameter = {
+    "fence", ParameterLocation::kQuery, "string",
+    "LOCK=TOKEN: reject the write if a later holder of the lock "
+    "has written here. Alternative: the header Quorate-Fence."};
+constexpr ParameterDoc kDomainParameter = {"fence_domain", ParameterLocation::kQuery, "integer",
+                                           "The domain of the lock in `fence` (default: 0)."};
+constexpr ParameterDoc kConsistencyParameter = {
+    "consistency", ParameterLocation::kQuery, "string",
     "linearizable (default), follower, bounded, eventual."};
-constexpr Parameter kBoundParameter = {
-    "bound", ParameterIn::kQuery, "string",
+constexpr ParameterDoc kBoundParameter = {
+    "bound", ParameterLocation::kQuery, "string",
     "With consistency=bounded: how stale the response may be, such as 100ms."};
 
 // A generated route. Its RouteDoc points into these members, so the route's handler keeps this
 // struct alive.
-struct Route {
+struct VerbRoute {
   const verb::AnyApi& api;
   const env::Clock& clock;
   const VerbInfo& verb;
   verb::HttpRoute http;
   std::string summary = {};
-  std::vector<Parameter> parameters = {};
+  std::vector<ParameterDoc> parameters = {};
   std::string body = {};
   std::string answer = {};
 };
@@ -68,21 +69,22 @@ Method method_named(std::string_view name) {
   return Method::kPost;
 }
 
-void add_parameters(Route& route, const std::vector<FieldInfo>& fields) {
+void add_parameters(VerbRoute& route, const std::vector<FieldInfo>& fields) {
   std::string shown;
   for (const FieldInfo& field : fields) {
     if (route.http.names(field.name)) {
-      route.parameters.push_back({field.name, ParameterIn::kPath, "string", field.rule->text});
+      route.parameters.push_back(
+          {field.name, ParameterLocation::kPath, "string", field.rule->text});
     } else if (route.http.asks(field)) {
       route.parameters.push_back(
-          {field.name, ParameterIn::kQuery, schema_type_of(field), field.rule->text});
+          {field.name, ParameterLocation::kQuery, schema_type_of(field), field.rule->text});
     } else {
       shown += (shown.empty() ? "\"" : ",\"") + std::string(field.name) +
                "\":" + verb::example_of(field);
     }
   }
   if (route.verb.may_wait && !route.http.has_body()) {
-    route.parameters.push_back({kWait.name, ParameterIn::kQuery, "string", kWaitRule.text});
+    route.parameters.push_back({kWait.name, ParameterLocation::kQuery, "string", kWaitRule.text});
   } else if (route.verb.may_wait) {
     if (shown.empty()) {
       shown += R"("wait":"20s")";
@@ -106,21 +108,21 @@ void add_parameters(Route& route, const std::vector<FieldInfo>& fields) {
   route.parameters.push_back(kTimeoutParameter);
 }
 
-void run(const Route& route, const Request& request, const Responder& responder) {
+void run(const VerbRoute& route, const Request& request, const Responder& responder) {
   Result<verb::CallOptions> options = read_options(request, route.verb);
   if (!options.ok()) {
     responder.fail(options.status());
     return;
   }
-  JsonSource source(request, route.http.has_body() ? JsonSource::FieldLocation::kBody
-                                                   : JsonSource::FieldLocation::kQuery);
+  JsonFieldSource source(request, route.http.has_body() ? JsonFieldSource::FieldLocation::kBody
+                                                        : JsonFieldSource::FieldLocation::kQuery);
   if (route.verb.may_wait) {
     const Duration wait = source.duration(kWait).value_or(Duration());
     options->until = wait == Duration() ? Instant() : route.clock.now() + wait;
   }
   const uint64_t call =
       route.api.call(route.verb, source, *options,
-                     [responder, &clock = route.clock](const Result<verb::Printable>& answer,
+                     [responder, &clock = route.clock](const Result<verb::AnyAnswerRef>& answer,
                                                        const state::AnswerOrigin& origin) {
                        send_answer(answer, origin, clock.wall(), responder);
                      });
@@ -133,7 +135,7 @@ void run(const Route& route, const Request& request, const Responder& responder)
   }
 }
 
-void bind(std::shared_ptr<Route> route, Router& router) {
+void bind(std::shared_ptr<VerbRoute> route, Router& router) {
   const std::vector<FieldInfo> fields = verb::fields_of(route->verb);
   add_parameters(*route, fields);
   route->answer = example_of_answer(route->verb);
@@ -164,10 +166,10 @@ void bind(std::shared_ptr<Route> route, Router& router) {
 
 void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router) {
   for (const VerbInfo& verb : api.verbs()) {
-    bind(std::make_shared<Route>(Route{.api = api,
-                                       .clock = clock,
-                                       .verb = verb,
-                                       .http = verb::http_route_of(api.name(), verb)}),
+    bind(std::make_shared<VerbRoute>(VerbRoute{.api = api,
+                                               .clock = clock,
+                                               .verb = verb,
+                                               .http = verb::http_route_of(api.name(), verb)}),
          router);
   }
 }
@@ -175,7 +177,7 @@ void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router
 std::string example_of_answer(const VerbInfo& verb) {
   std::string example;
   JsonWriter json(example);
-  JsonSink sink(json, Stamp(), JsonSink::Kind::kExample);
+  JsonFieldSink sink(json, Stamp(), JsonFieldSink::Kind::kExample);
   json.begin_object();
   verb.show(sink);
   json.end_object();
@@ -199,7 +201,7 @@ Result<verb::CallOptions> read_options(const Request& request, const VerbInfo& v
   return options;
 }
 
-void send_answer(const Result<verb::Printable>& answer, const state::AnswerOrigin& origin,
+void send_answer(const Result<verb::AnyAnswerRef>& answer, const state::AnswerOrigin& origin,
                  Stamp now, const Responder& responder) {
   if (!answer.ok()) {
     fail_from(responder, answer.status(), origin);
@@ -208,7 +210,7 @@ void send_answer(const Result<verb::Printable>& answer, const state::AnswerOrigi
   Response response;
   response.body.reserve(256);  // enough for most answers
   JsonWriter json(response.body);
-  JsonSink sink(json, now);
+  JsonFieldSink sink(json, now);
   json.begin_object();
   answer->print(sink);
   json.end_object();

@@ -30,11 +30,11 @@ namespace quorate::http {
 
 // The documentation of two common parameters: the timeout of every call, and the idempotency key of
 // every write.
-inline constexpr Parameter kTimeoutParameter = {
-    "timeout", ParameterIn::kQuery, "string",
+inline constexpr ParameterDoc kTimeoutParameter = {
+    "timeout", ParameterLocation::kQuery, "string",
     "Time limit for the request, such as 2s. Default: 10s."};
-inline constexpr Parameter kKeyParameter = {
-    "Idempotency-Key", ParameterIn::kHeader, "string",
+inline constexpr ParameterDoc kKeyParameter = {
+    "Idempotency-Key", ParameterLocation::kHeader, "string",
     "Makes retries safe: a write with the same key is executed once, and gets the same response."};
 
 // The api and the clock must outlive the router.
@@ -46,13 +46,13 @@ void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router
                                                      const verb::VerbInfo& verb);
 // send_answer() sends `answer`, or its error, as a JSON response. sender_of() wraps send_answer()
 // in a completion callback that can be passed to a service's typed Api.
-void send_answer(const Result<verb::Printable>& answer, const state::AnswerOrigin& origin,
+void send_answer(const Result<verb::AnyAnswerRef>& answer, const state::AnswerOrigin& origin,
                  Stamp now, const Responder& responder);
 template <class Answer>
 [[nodiscard]] auto sender_of(const Responder& responder, const env::Clock& clock) {
   return [responder, &clock](const Result<Answer>& answer, const state::AnswerOrigin& origin) {
     if (answer.ok()) {
-      send_answer(verb::Printable(*answer), origin, clock.wall(), responder);
+      send_answer(verb::AnyAnswerRef(*answer), origin, clock.wall(), responder);
     } else {
       send_answer(answer.status(), origin, clock.wall(), responder);
     }

@@ -40,41 +40,41 @@ class RecordingAdmin final : public Admin {
   }
   [[nodiscard]] const Metrics& metrics() override { return counted; }
   [[nodiscard]] std::string leader_http(GroupId) override { return "leader:1"; }
-  void add_node(const NodeRequest& node, Done done) override {
-    said = "add " + node.raft_address + " " + std::to_string(node.weight);
-    done(PlannedMoves{.node = NodeId(4), .replicas_to_move = 9});
+  void add_node(const AddNodeRequest& node, Done done) override {
+    call_text = "add " + node.raft_address + " " + std::to_string(node.weight);
+    done(PlannedMoveCounts{.node = NodeId(4), .replicas_to_move = 9});
   }
   void remove_node(NodeId node, bool force, Done done) override {
-    said = "remove " + std::to_string(node.value()) + (force ? " now" : "");
+    call_text = "remove " + std::to_string(node.value()) + (force ? " now" : "");
     done(Status(Code::kPreconditionFailed, "too few nodes would be left"));
   }
   void replace_node(NodeId source, NodeId target, Done done) override {
-    said = "replace " + std::to_string(source.value()) + " " + std::to_string(target.value());
-    done(PlannedMoves());
+    call_text = "replace " + std::to_string(source.value()) + " " + std::to_string(target.value());
+    done(PlannedMoveCounts());
   }
   void transfer_leadership(GroupId group, NodeId target, Done done) override {
-    said = "transfer " + std::to_string(group.value()) + " " + std::to_string(target.value());
-    done(PlannedMoves());
+    call_text = "transfer " + std::to_string(group.value()) + " " + std::to_string(target.value());
+    done(PlannedMoveCounts());
   }
   void note_backup() override {}
   void rebalance(Done done) override {
-    said = "rebalance";
-    done(PlannedMoves());
+    call_text = "rebalance";
+    done(PlannedMoveCounts());
   }
   void set_replication(uint32_t replicas, Done done) override {
-    said = "replicas " + std::to_string(replicas);
-    done(PlannedMoves());
+    call_text = "replicas " + std::to_string(replicas);
+    done(PlannedMoveCounts());
   }
   void finalize_upgrade(Done done) override {
-    said = "finalize";
-    done(PlannedMoves());
+    call_text = "finalize";
+    done(PlannedMoveCounts());
   }
   void set_leader_zones(std::vector<std::string> zones, Done done) override {
-    said = "leaders " + std::to_string(zones.size());
-    done(PlannedMoves());
+    call_text = "leaders " + std::to_string(zones.size());
+    done(PlannedMoveCounts());
   }
 
-  std::string said;
+  std::string call_text;
   Metrics counted;
   bool is_ready = true;
 };
@@ -84,7 +84,7 @@ struct VerbRow {
   const char* target;
   const char* body;
   int status;
-  const char* said;
+  const char* call_text;
 };
 
 TEST(cluster, each_route_accepts_its_own_arguments_and_refuses_others) {
@@ -133,7 +133,7 @@ TEST(cluster, each_route_accepts_its_own_arguments_and_refuses_others) {
     bind_cluster(admin, router);
     const Response response = ask(router, row.method, row.target, row.body);
     EXPECT_EQ(response.status, row.status) << row.target << row.body << response.body;
-    EXPECT_EQ(admin.said, row.said) << row.target << row.body;
+    EXPECT_EQ(admin.call_text, row.call_text) << row.target << row.body;
   }
 }
 

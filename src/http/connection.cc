@@ -8,8 +8,8 @@
 
 #include "base/assert.h"
 #include "http/encoding.h"
-#include "http/live_exchange.h"
 #include "http/shared.h"
+#include "http/socket_exchange.h"
 
 namespace quorate::http {
 namespace {
@@ -87,7 +87,7 @@ Status check_cluster(const Request& request, const ServerOptions& options) {
 }  // namespace
 
 Connection::Connection(std::shared_ptr<Server::SharedState> shared,
-                       std::unique_ptr<listener::Stream> stream, Origin origin)
+                       std::unique_ptr<listener::Stream> stream, AcceptInfo origin)
     : listener::Connection(shared, std::move(stream), origin), shared_(std::move(shared)) {}
 
 void Connection::enter(State state, Duration allowed) {
@@ -235,8 +235,8 @@ void Connection::dispatch() {
   state_ = State::kHandling;
   set_deadline(Instant::never());  // the handler has timeouts of its own
   admitted_.reset();
-  auto exchange = std::make_shared<LiveExchange>(self(), parser_->release(), peer(),
-                                                 take_input_share(), shared_->now());
+  auto exchange = std::make_shared<SocketExchange>(self(), parser_->release(), peer(),
+                                                   take_input_share(), shared_->now());
   parser_.reset();
   taken_bytes_ = 0;
   const auto& headers = exchange->request().headers;
@@ -257,7 +257,7 @@ void Connection::dispatch() {
   }
 }
 
-void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
+void Connection::route(const std::shared_ptr<SocketExchange>& exchange) {
   const Request& request = exchange->request();
   const auto path = [&] { return std::string(request.target.substr(0, request.target.find('?'))); };
   std::optional<RequestTarget> target = parse_target(request.target);
@@ -314,7 +314,7 @@ void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
 // wait in a queue for long, and so begins with a new admission. A handler thus always runs right
 // after the rights of its caller were checked, and no body is decompressed for a stranger.
 void Connection::handle(const std::weak_ptr<Server::SharedState>& server,
-                        const std::shared_ptr<LiveExchange>& exchange) {
+                        const std::shared_ptr<SocketExchange>& exchange) {
   const std::shared_ptr<Server::SharedState> shared = server.lock();
   if (shared == nullptr) {
     return;

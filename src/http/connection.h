@@ -19,19 +19,19 @@
 
 namespace quorate::http {
 
-class LiveExchange;
+class SocketExchange;
 
 class Connection final : public listener::Connection {
  public:
   using Message = boost::beast::http::request<boost::beast::http::string_body>;
 
   Connection(std::shared_ptr<Server::SharedState> shared, std::unique_ptr<listener::Stream> stream,
-             Origin origin);
+             AcceptInfo origin);
 
-  // ---- for LiveExchange and LiveStream ------------------------------------------------------
-  void answer(const LiveExchange& exchange, Response response);
+  // ---- for SocketExchange and SocketBodyStream --------------------------------------------------
+  void answer(const SocketExchange& exchange, Response response);
   void watch_client(UniqueFunction<void()> gone);
-  bool begin_stream(LiveExchange& exchange, Response response, UniqueFunction<void()> gone);
+  bool begin_stream(SocketExchange& exchange, Response response, UniqueFunction<void()> gone);
   bool write_stream(std::string_view bytes);
   void finish_stream();
   [[nodiscard]] bool streaming() const { return is(State::kStreaming); }
@@ -67,24 +67,24 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool begin_body();
   [[nodiscard]] bool is_large() const;
   void dispatch();
-  void route(const std::shared_ptr<LiveExchange>& exchange);
+  void route(const std::shared_ptr<SocketExchange>& exchange);
   // admit() and handle() are static because a request (an exchange) may outlive its connection, and
   // even the server.
   static void admit(const std::weak_ptr<Server::SharedState>& server,
-                    const std::shared_ptr<LiveExchange>& exchange);
+                    const std::shared_ptr<SocketExchange>& exchange);
   static void handle(const std::weak_ptr<Server::SharedState>& server,
-                     const std::shared_ptr<LiveExchange>& exchange);
+                     const std::shared_ptr<SocketExchange>& exchange);
 
   // These check the sender of a request, and are defined in admission.cc.
   [[nodiscard]] static bool is_of_another_site(const Request& request);
-  void enter_gate(const std::shared_ptr<LiveExchange>& exchange);
-  void enter_open(const std::shared_ptr<LiveExchange>& exchange);
+  void enter_gate(const std::shared_ptr<SocketExchange>& exchange);
+  void enter_open(const std::shared_ptr<SocketExchange>& exchange);
   void admit_sender();
   void recheck_rights(Instant now);
-  void end_recheck(LiveExchange& exchange, const Result<CallerRef>& checked);
+  void end_recheck(SocketExchange& exchange, const Result<CallerRef>& checked);
   void turn_away(const Status& status);
-  static void note_if_destructive(listener::Authenticator* gate, const LiveExchange& exchange);
-  void note(const LiveExchange& exchange, int status);
+  static void note_if_destructive(listener::Authenticator* gate, const SocketExchange& exchange);
+  void note(const SocketExchange& exchange, int status);
 
   void tell_gone();
   [[nodiscard]] size_t room_max() const;
@@ -109,7 +109,7 @@ class Connection final : public listener::Connection {
 
   // With access control: the last request that needed credentials, and when to check them again.
   // While such a check is running, recheck_at_ is its deadline.
-  std::weak_ptr<LiveExchange> admitted_;
+  std::weak_ptr<SocketExchange> admitted_;
   Instant recheck_at_ = Instant::never();
   bool is_rechecking_ = false;
 };

@@ -13,11 +13,11 @@
 namespace quorate::http {
 namespace {
 
-std::string_view place_of(ParameterIn in) {
+std::string_view place_of(ParameterLocation in) {
   switch (in) {
-    case ParameterIn::kPath: return "path";
-    case ParameterIn::kQuery: return "query";
-    case ParameterIn::kHeader: return "header";
+    case ParameterLocation::kPath: return "path";
+    case ParameterLocation::kQuery: return "query";
+    case ParameterLocation::kHeader: return "header";
   }
   return "query";
 }
@@ -94,9 +94,10 @@ void write_bounds(std::string_view name, std::string_view type, JsonWriter& json
 
 void write_parameters(const RouteDoc& text, JsonWriter& json) {
   json.key("parameters").begin_array();
-  for (const Parameter& parameter : text.parameters) {
+  for (const ParameterDoc& parameter : text.parameters) {
     json.begin_object().field("name", parameter.name).field("in", place_of(parameter.in));
-    json.field("required", parameter.in == ParameterIn::kPath).field("description", parameter.text);
+    json.field("required", parameter.in == ParameterLocation::kPath)
+        .field("description", parameter.text);
     json.key("schema").begin_object().field("type", parameter.type);
     write_bounds(parameter.name, parameter.type, json);
     json.end_object().end_object();
@@ -257,7 +258,7 @@ void write_error_schema(JsonWriter& json) {
   json.key("schema").begin_object().field("type", "object").key("properties").begin_object();
   json.key("error").begin_object().field("type", "object").key("properties").begin_object();
   json.key("code").begin_object().field("type", "string").key("enum").begin_array();
-  for (const CodeRow& row : code_table()) {
+  for (const StatusCodeInfo& row : code_table()) {
     if (row.code != Code::kOk) {
       json.text(row.name);
     }
@@ -267,7 +268,7 @@ void write_error_schema(JsonWriter& json) {
   json.field("description",
              "The specific cause. Only some errors have one, and later releases may add values.");
   json.key("enum").begin_array();
-  for (const ReasonRow& row : reason_table().subspan(1)) {
+  for (const ErrorReasonInfo& row : reason_table().subspan(1)) {
     json.text(row.name);
   }
   json.end_array().end_object();
@@ -374,7 +375,7 @@ void write_route(const RouteDoc& text, std::string& out) {
   out.append(link_to(text)).append("<p>").append(escape_html(text.summary)).append("</p>");
   if (!text.parameters.empty()) {
     out += "<table>";
-    for (const Parameter& parameter : text.parameters) {
+    for (const ParameterDoc& parameter : text.parameters) {
       out.append("<tr><td><code>").append(parameter.name).append("</code><td>");
       out.append(place_of(parameter.in)).append("<td>").append(parameter.type).append("<td>");
       out += escape_html(parameter.text);
@@ -451,7 +452,7 @@ std::string docs_page(const Router& router, std::string_view version) {
       "had no effect. If it is <code>with_key</code>, the request may have taken effect; repeat "
       "the request with the same "
       "<code>Idempotency-Key</code>.</p><section><table><tr><th>code<th>HTTP<th>retry<th>meaning";
-  for (const CodeRow& row : code_table()) {
+  for (const StatusCodeInfo& row : code_table()) {
     if (row.code != Code::kOk) {
       out.append("<tr><td><code>").append(row.name).append("</code><td>");
       out.append(std::to_string(row.http)).append("<td>").append(name_of(row.retry));
@@ -462,7 +463,7 @@ std::string docs_page(const Router& router, std::string_view version) {
       "</table></section><p>Some errors also have a <code>reason</code>. Programs should compare "
       "the reason and the code, but never the message, which may change.</p>"
       "<section><table><tr><th>reason<th>usual code<th>message";
-  for (const ReasonRow& row : reason_table().subspan(1)) {
+  for (const ErrorReasonInfo& row : reason_table().subspan(1)) {
     out.append("<tr><td><code>").append(row.name).append("</code><td><code>");
     out.append(row_of(row.code).name).append("</code><td>").append(escape_html(row.message));
   }

@@ -92,12 +92,12 @@ bool gzip(std::string_view body, std::string& packed) {
 constexpr int kZstdLevel = 1;
 constexpr int kZstdWindowBitsMax = 23;  // the largest window that RFC 9659 allows
 
-struct FreeContext {
+struct ZstdContextDeleter {
   void operator()(ZSTD_CCtx* context) const { ZSTD_freeCCtx(context); }
 };
 
 bool zstd(std::string_view body, std::string& packed) {
-  const std::unique_ptr<ZSTD_CCtx, FreeContext> context(ZSTD_createCCtx());
+  const std::unique_ptr<ZSTD_CCtx, ZstdContextDeleter> context(ZSTD_createCCtx());
   ASSERT(context != nullptr, "out of memory");
   // The only possible error is that the result does not fit.
   const size_t size = ZSTD_compressCCtx(context.get(), packed.data(), packed.size(), body.data(),
@@ -200,9 +200,9 @@ class Decompressor::Inflater final : public Decoder {
   DecodeStatus next(char* out, size_t size, size_t& written) override {
     stream_.next_out = bytes_of(out);
     stream_.avail_out = static_cast<uInt>(size);
-    const int said = inflate(&stream_, Z_NO_FLUSH);
+    const int zlib_code = inflate(&stream_, Z_NO_FLUSH);
     written = size - stream_.avail_out;
-    if (said == Z_STREAM_END) {
+    if (zlib_code == Z_STREAM_END) {
       if (stream_.avail_in == 0) {
         return DecodeStatus::kEnd;
       }
@@ -211,7 +211,7 @@ class Decompressor::Inflater final : public Decoder {
       }
       return DecodeStatus::kBad;
     }
-    if (said == Z_OK && (stream_.avail_in > 0 || stream_.avail_out == 0)) {
+    if (zlib_code == Z_OK && (stream_.avail_in > 0 || stream_.avail_out == 0)) {
       return DecodeStatus::kMore;
     }
     return DecodeStatus::kBad;

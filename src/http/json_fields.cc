@@ -26,7 +26,7 @@ std::string_view view_of(json::string_view text) { return {text.data(), text.siz
 
 }  // namespace
 
-JsonSource::JsonSource(const Request& request, FieldLocation in)
+JsonFieldSource::JsonFieldSource(const Request& request, FieldLocation in)
     : request_(&request), in_(in), arena_(own_arena_) {
   if (in == FieldLocation::kBody) {
     Result<json::object> body = parse_object(request.body);
@@ -39,10 +39,11 @@ JsonSource::JsonSource(const Request& request, FieldLocation in)
   object_ = &body_;
 }
 
-JsonSource::JsonSource(const json::value& item, std::string_view list, Arena& arena)
+JsonFieldSource::JsonFieldSource(const json::value& item, std::string_view list,
+                                 DecodedBytesArena& arena)
     : object_(item.if_object()), item_(&item), list_(list), arena_(arena) {}
 
-std::optional<std::string_view> JsonSource::outside_body(const Field& field) {
+std::optional<std::string_view> JsonFieldSource::outside_body(const Field& field) {
   if (request_ == nullptr) {
     return std::nullopt;
   }
@@ -52,14 +53,14 @@ std::optional<std::string_view> JsonSource::outside_body(const Field& field) {
     }
   }
   const bool is_in_query =
-      in_ == FieldLocation::kQuery || field.rule.resource == verb::Resource::kScope;
+      in_ == FieldLocation::kQuery || field.rule.resource == verb::ResourceRole::kScope;
   if (!is_in_query) {
     return std::nullopt;
   }
   return request_->query_value(field.name);
 }
 
-const json::value* JsonSource::find(const Field& field) {
+const json::value* JsonFieldSource::find(const Field& field) {
   if (field.name.empty()) {
     return item_;
   }
@@ -67,7 +68,7 @@ const json::value* JsonSource::find(const Field& field) {
     note(wrong("each of '" + std::string(list_) + "' must be an object"));
     return nullptr;
   }
-  if (request_ != nullptr && field.rule.resource == verb::Resource::kScope) {
+  if (request_ != nullptr && field.rule.resource == verb::ResourceRole::kScope) {
     return nullptr;  // a scope is only read from the query string
   }
   asked_.reserve(kUsualFieldsMax);
@@ -77,7 +78,7 @@ const json::value* JsonSource::find(const Field& field) {
 }
 
 template <class T, class Read>
-std::optional<T> JsonSource::read(Read read) {
+std::optional<T> JsonFieldSource::read(Read read) {
   Result<std::optional<T>> value = read();
   if (!value.ok()) {
     note(value.status());
@@ -86,7 +87,7 @@ std::optional<T> JsonSource::read(Read read) {
   return *value;
 }
 
-std::optional<std::string_view> JsonSource::text(const Field& field) {
+std::optional<std::string_view> JsonFieldSource::text(const Field& field) {
   if (const auto given = outside_body(field)) {
     return given;
   }
@@ -113,7 +114,7 @@ std::optional<std::string_view> JsonSource::text(const Field& field) {
   return read<std::string_view>([&] { return bytes_field(*object_, field.name, arena_); });
 }
 
-std::optional<uint64_t> JsonSource::number(const Field& field) {
+std::optional<uint64_t> JsonFieldSource::number(const Field& field) {
   if (const auto given = outside_body(field)) {
     return read<uint64_t>([&]() -> Result<std::optional<uint64_t>> {
       const Result<uint64_t> number = parse_number(*given, field.name);
@@ -138,7 +139,7 @@ std::optional<uint64_t> JsonSource::number(const Field& field) {
   return read<uint64_t>([&] { return number_field(*object_, field.name); });
 }
 
-std::optional<Duration> JsonSource::duration(const Field& field) {
+std::optional<Duration> JsonFieldSource::duration(const Field& field) {
   if (const auto given = outside_body(field)) {
     return read<Duration>([&]() -> Result<std::optional<Duration>> {
       const Result<Duration> duration = parse_duration(*given, field.name);
@@ -152,7 +153,7 @@ std::optional<Duration> JsonSource::duration(const Field& field) {
   return read<Duration>([&] { return duration_field(*object_, field.name); });
 }
 
-std::optional<bool> JsonSource::flag(const Field& field) {
+std::optional<bool> JsonFieldSource::flag(const Field& field) {
   if (const auto given = outside_body(field)) {
     return read<bool>([&]() -> Result<std::optional<bool>> {
       const Result<bool> flag = parse_flag(*given, field.name);
@@ -166,7 +167,7 @@ std::optional<bool> JsonSource::flag(const Field& field) {
   return read<bool>([&] { return flag_field(*object_, field.name); });
 }
 
-void JsonSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
+void JsonFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
   const json::value* value = find(field);
   std::string name(field.name);
   const std::string coded_name = name + std::string(kCodedSuffix);
@@ -186,13 +187,13 @@ void JsonSource::list(const Field& field, UniqueFunction<void(FieldSource&)> eac
     return;
   }
   for (const json::value& one : value->get_array()) {
-    JsonSource item(one, name, arena_);
+    JsonFieldSource item(one, name, arena_);
     each(item);
     note(item.finish());
   }
 }
 
-void JsonSource::pairs(const Field& field, Pairs each) {
+void JsonFieldSource::pairs(const Field& field, Pairs each) {
   const json::value* const value = find(field);
   if (value == nullptr) {
     return;
@@ -221,7 +222,7 @@ void JsonSource::pairs(const Field& field, Pairs each) {
   }
 }
 
-Status JsonSource::finish() {
+Status JsonFieldSource::finish() {
   if (object_ != nullptr) {
     for (const auto& field : *object_) {
       std::string_view name = view_of(field.key());
@@ -241,13 +242,13 @@ Status JsonSource::finish() {
 
 using verb::Field;
 
-void JsonSink::name(const Field& field) {
+void JsonFieldSink::name(const Field& field) {
   if (!field.name.empty()) {
     json_.key(field.name);
   }
 }
 
-void JsonSink::text(const Field& field, std::string_view value) {
+void JsonFieldSink::text(const Field& field, std::string_view value) {
   if (is_example() && !field.rule.example.empty()) {
     name(field);
     json_.raw(field.rule.example);
@@ -263,33 +264,35 @@ void JsonSink::text(const Field& field, std::string_view value) {
   }
 }
 
-void JsonSink::number(const Field& field, uint64_t value) {
+void JsonFieldSink::number(const Field& field, uint64_t value) {
   name(field);
   json_.number(value);
 }
 
-void JsonSink::signed_number(const Field& field, int64_t value) {
+void JsonFieldSink::signed_number(const Field& field, int64_t value) {
   name(field);
   json_.signed_number(value);
 }
 
-void JsonSink::null(const Field& field) {
+void JsonFieldSink::null(const Field& field) {
   name(field);
   json_.null();
 }
 
-void JsonSink::flag(const Field& field, bool value) {
+void JsonFieldSink::flag(const Field& field, bool value) {
   name(field);
   json_.boolean(value);
 }
 
-void JsonSink::millis(std::string_view name, int64_t value) {
+void JsonFieldSink::millis(std::string_view name, int64_t value) {
   json_.field(std::string(name) + "_ms", value);
 }
 
-void JsonSink::duration(const Field& field, Duration value) { millis(field.name, value.millis()); }
+void JsonFieldSink::duration(const Field& field, Duration value) {
+  millis(field.name, value.millis());
+}
 
-void JsonSink::stamp(const Field& field, Stamp value) {
+void JsonFieldSink::stamp(const Field& field, Stamp value) {
   const verb::Rule& rule = field.rule;
   if (value == Stamp::never() && is_example()) {
     value = now_;  // an example with null would not show the field's type
@@ -312,12 +315,12 @@ void JsonSink::stamp(const Field& field, Stamp value) {
   }
 }
 
-void JsonSink::begin_list(const Field& field, size_t) {
+void JsonFieldSink::begin_list(const Field& field, size_t) {
   name(field);
   json_.begin_array();
 }
 
-void JsonSink::begin_object(const Field& field) {
+void JsonFieldSink::begin_object(const Field& field) {
   name(field);
   json_.begin_object();
 }

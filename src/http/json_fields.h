@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// JsonSource: reads the fields of a verb (a service's command or query) from an HTTP request. A
-// field comes from the path if the route's pattern names it. Otherwise it comes from the JSON body
-// or, without a body, from the query string. A field that selects a namespace, such as a lock
+// JsonFieldSource: reads the fields of a verb (a service's command or query) from an HTTP request.
+// A field comes from the path if the route's pattern names it. Otherwise it comes from the JSON
+// body or, without a body, from the query string. A field that selects a namespace, such as a lock
 // domain, always comes from the query string.
 #pragma once
 
@@ -19,12 +19,12 @@
 
 namespace quorate::http {
 
-class JsonSource final : public verb::FieldSource {
+class JsonFieldSource final : public verb::FieldSource {
  public:
   enum class FieldLocation : uint8_t { kBody, kQuery };
 
   // `request` must outlive this object.
-  JsonSource(const Request& request, FieldLocation in);
+  JsonFieldSource(const Request& request, FieldLocation in);
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;
@@ -38,7 +38,7 @@ class JsonSource final : public verb::FieldSource {
 
  private:
   // Creates the source for one item of a list.
-  JsonSource(const boost::json::value& item, std::string_view list, Arena& arena);
+  JsonFieldSource(const boost::json::value& item, std::string_view list, DecodedBytesArena& arena);
 
   [[nodiscard]] std::optional<std::string_view> outside_body(const verb::Field& field);
   // Returns null if the field is missing.
@@ -55,18 +55,18 @@ class JsonSource final : public verb::FieldSource {
   const boost::json::value* item_ = nullptr;
   std::string_view list_;  // the name of the item's list
   std::vector<std::string_view> asked_;
-  Arena own_arena_;
-  Arena& arena_;
+  DecodedBytesArena own_arena_;
+  DecodedBytesArena& arena_;
 };
 
-// JsonSink: writes an answer as JSON. Bytes that are not text become "NAME_base64". Durations and
-// timestamps become "NAME_ms", in milliseconds; Stamp::never() is null.
+// JsonFieldSink: writes an answer as JSON. Bytes that are not text become "NAME_base64". Durations
+// and timestamps become "NAME_ms", in milliseconds; Stamp::never() is null.
 
-class JsonSink final : public verb::FieldSink {
+class JsonFieldSink final : public verb::FieldSink {
  public:
   enum class Kind : uint8_t { kAnswer, kExample };
 
-  JsonSink(JsonWriter& json, Stamp now, Kind kind = Kind::kAnswer)
+  JsonFieldSink(JsonWriter& json, Stamp now, Kind kind = Kind::kAnswer)
       : json_(json), now_(now), kind_(kind) {}
 
   void text(const verb::Field& field, std::string_view value) override;

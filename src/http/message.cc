@@ -61,7 +61,7 @@ const std::string& Request::parameter(std::string_view name) const {
 }
 
 Response error_response(const Status& status, std::string_view details) {
-  const CodeRow& row = row_of(status.code());
+  const StatusCodeInfo& row = row_of(status.code());
   Response response;
   response.status = row.http;
   // A message may quote a client's input, which need not be valid UTF-8.

@@ -6,8 +6,8 @@
 #include "base/assert.h"
 #include "http/connection.h"
 #include "http/encoding.h"
-#include "http/live_exchange.h"
 #include "http/shared.h"
+#include "http/socket_exchange.h"
 
 namespace quorate::http {
 namespace {
@@ -75,7 +75,7 @@ void Connection::append_head(const Response& response, bool keep_alive, BodyFram
   head += "\r\n";
 }
 
-void Connection::answer(const LiveExchange& exchange, Response response) {
+void Connection::answer(const SocketExchange& exchange, Response response) {
   if (!is(State::kHandling)) {
     return;  // the client has gone
   }
@@ -126,7 +126,7 @@ void Connection::end_answer(bool keep_alive) {
   }
 }
 
-bool Connection::begin_stream(LiveExchange& exchange, Response response,
+bool Connection::begin_stream(SocketExchange& exchange, Response response,
                               UniqueFunction<void()> gone) {
   if (!is(State::kHandling)) {
     return false;

@@ -177,11 +177,11 @@ bool is_universal(std::string_view header, Method method) {
 }
 
 bool lists(const RouteDoc& route, const ConditionalHeader& guard) {
-  return std::ranges::any_of(route.parameters, [&guard](const Parameter& each) {
-    if (each.in == ParameterIn::kHeader) {
+  return std::ranges::any_of(route.parameters, [&guard](const ParameterDoc& each) {
+    if (each.in == ParameterLocation::kHeader) {
       return is_word(each.name, guard.header);
     }
-    return each.in == ParameterIn::kQuery && each.name == guard.parameter;
+    return each.in == ParameterLocation::kQuery && each.name == guard.parameter;
   });
 }
 

@@ -34,11 +34,11 @@ struct RequestTarget {
 // query with invalid percent-encoding.
 [[nodiscard]] std::optional<RequestTarget> parse_target(std::string_view target);
 
-enum class ParameterIn : uint8_t { kPath, kQuery, kHeader };
+enum class ParameterLocation : uint8_t { kPath, kQuery, kHeader };
 
-struct Parameter {
+struct ParameterDoc {
   std::string_view name;
-  ParameterIn in;
+  ParameterLocation in;
   std::string_view type;  // a type of JSON Schema, such as "integer"
   std::string_view text;
 };
@@ -56,7 +56,7 @@ struct RouteDoc {
   std::string_view pattern;
   std::string_view group = {};  // heading in the docs
   std::string_view summary = {};
-  std::span<const Parameter> parameters = {};
+  std::span<const ParameterDoc> parameters = {};
   BodyKind body = BodyKind::kNone;
   std::string_view body_example = {};
   std::string_view answer_example = {};

@@ -185,7 +185,7 @@ TEST(json, utf8_is_distinguished_from_binary_data) {
 }
 
 TEST(errors, each_code_has_its_http_status_and_a_body_that_parses) {
-  for (const CodeRow& row : code_table()) {
+  for (const StatusCodeInfo& row : code_table()) {
     if (row.code == Code::kOk) {
       continue;
     }

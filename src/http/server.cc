@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "http/connection.h"
-#include "http/live_exchange.h"
 #include "http/shared.h"
+#include "http/socket_exchange.h"
 
 namespace quorate::http {
 namespace {
@@ -29,7 +29,7 @@ std::string name_of(const Router::Route* route) {
   return std::string(http::name_of(route->text.method)) + " " + std::string(route->text.pattern);
 }
 
-listener::Connections::Limits limits_of(const ServerOptions& options) {
+listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
   return {.connections_max = options.connections_max,
           .input_bytes_max = options.input_bytes_max,
           .output_bytes_max = options.output_bytes_max,
@@ -43,7 +43,7 @@ listener::Connections::Limits limits_of(const ServerOptions& options) {
 }
 
 // The result is never SharedState::kLargeBodies.
-uint32_t flow_of(const LiveExchange& exchange) {
+uint32_t flow_of(const SocketExchange& exchange) {
   const Caller* const caller = exchange.request().caller.get();
   if (caller != nullptr) {
     return user_hash_of(caller);
@@ -55,7 +55,7 @@ uint32_t flow_of(const LiveExchange& exchange) {
 
 Server::SharedState::SharedState(boost::asio::io_context& loop, const env::Clock& clock,
                                  Router& table, const ServerOptions& limit, Metrics* registry)
-    : listener::Connections(loop, clock, limits_of(limit)),
+    : listener::ConnectionSet(loop, clock, limits_of(limit)),
       router(table),
       options(limit),
       metrics(registry),
@@ -68,7 +68,7 @@ Server::SharedState::SharedState(boost::asio::io_context& loop, const env::Clock
 }
 
 std::shared_ptr<listener::Connection> Server::SharedState::make(
-    std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) {
+    std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo origin) {
   return std::make_shared<Connection>(std::static_pointer_cast<SharedState>(shared_from_this()),
                                       std::move(stream), origin);
 }
@@ -82,7 +82,7 @@ void Server::SharedState::queue_work(uint32_t flow, UniqueFunction<void()> next)
   work[flow].push_back(std::move(next));
 }
 
-void Server::SharedState::run_handler(const std::shared_ptr<LiveExchange>& exchange) {
+void Server::SharedState::run_handler(const std::shared_ptr<SocketExchange>& exchange) {
   constexpr Duration kSlowHandler = Duration::micros(100);
   const Instant begun = now();
   exchange->route()->handler(exchange->request(), Responder(exchange));
@@ -93,11 +93,11 @@ void Server::SharedState::run_handler(const std::shared_ptr<LiveExchange>& excha
   }
 }
 
-bool Server::SharedState::must_queue(const LiveExchange& exchange) const {
+bool Server::SharedState::must_queue(const SocketExchange& exchange) const {
   return !work.empty() && work.contains(flow_of(exchange));
 }
 
-void Server::SharedState::queue_request(const std::shared_ptr<LiveExchange>& exchange,
+void Server::SharedState::queue_request(const std::shared_ptr<SocketExchange>& exchange,
                                         UniqueFunction<void()> resume) {
   // The request's own timeout only starts with its handler.
   constexpr Duration kWaitMax = Duration::seconds(4);

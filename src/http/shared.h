@@ -9,23 +9,23 @@
 #include <unordered_map>
 
 #include "http/server.h"
-#include "listener/connections.h"
+#include "listener/connection_set.h"
 
 namespace quorate::http {
 
-class LiveExchange;
+class SocketExchange;
 
 struct RouteMetrics {
   Counter* by_class[6] = {};  // indexed by status / 100
   Histogram* seconds = nullptr;
 };
 
-struct Server::SharedState final : listener::Connections {
+struct Server::SharedState final : listener::ConnectionSet {
   SharedState(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
               const ServerOptions& limit, Metrics* registry);
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
-      std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;
+      std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo origin) override;
   void on_sweep() override;
   // Queues a task that may take milliseconds, so that the event loop serves other connections in
   // between. The flows take turns. Each user is a flow, or each route if there are no users.
@@ -33,10 +33,11 @@ struct Server::SharedState final : listener::Connections {
   void queue_work(uint32_t flow, UniqueFunction<void()> work);
   // Runs the handler of a request's route. After slow ones, the next requests of the flow must be
   // queued, so that they delay neither other flows nor Raft.
-  void run_handler(const std::shared_ptr<LiveExchange>& exchange);
-  [[nodiscard]] bool must_queue(const LiveExchange& exchange) const;
+  void run_handler(const std::shared_ptr<SocketExchange>& exchange);
+  [[nodiscard]] bool must_queue(const SocketExchange& exchange) const;
   // Calls `resume` as a task, or refuses the request if it has waited too long.
-  void queue_request(const std::shared_ptr<LiveExchange>& exchange, UniqueFunction<void()> resume);
+  void queue_request(const std::shared_ptr<SocketExchange>& exchange,
+                     UniqueFunction<void()> resume);
   void run_work();
   // Records a response in the metrics. `route` is null if the request matched no route.
   void count(const Router::Route* route, int status, Duration took);

@@ -80,7 +80,7 @@ class HttpsServer : public ::testing::Test {
   uint16_t start(const std::string& client_authority = {}) {
     server_ = std::make_unique<Server>(loop_, clock_, router_, ServerOptions(), nullptr);
     listener::ListenOptions options;
-    options.tls = *listener::Tls::load({certificate_, key_, client_authority});
+    options.tls = *listener::TlsServerContext::load({certificate_, key_, client_authority});
     const Result<uint16_t> port = server_->listen(options);
     EXPECT_TRUE(port.ok()) << port.status().to_string();
     thread_ = std::thread([this] { loop_.run(); });
@@ -157,7 +157,7 @@ TEST_F(HttpsServer, an_error_names_the_invalid_tls_file) {
                                       {certificate_, certificate_, ""},
                                       {certificate_, key_, directory_ + "/none.pem"}};
   for (const listener::TlsFiles& files : wrong) {
-    const auto loaded = listener::Tls::load(files);
+    const auto loaded = listener::TlsServerContext::load(files);
     ASSERT_FALSE(loaded.ok());
     EXPECT_FALSE(loaded.status().message().empty());
   }

@@ -18,7 +18,7 @@ class AnswerPrinter {
   // Expiry times are shown relative to `now`.
   explicit AnswerPrinter(Stamp now) : now_(now) {}
 
-  // Takes an Answer or a RequestAnswer.
+  // Takes an Answer or a TranslatedResult.
   template <class Variant>
   std::string text_of(const Variant& answer) const {
     return std::visit([this](const auto& fields) { return show_one(fields); }, answer);
@@ -63,7 +63,7 @@ class AnswerPrinter {
     return std::to_string(counted.value) + " (revision " + text(counted.revision.value()) +
            ", version " + text(counted.version) + ")";
   }
-  std::string show_one(const BatchResult& ran) const {
+  std::string show_one(const RedisBatchResult& ran) const {
     std::string shown;
     std::string_view replies = ran.replies;
     for (redis::ReplyElement element; redis::take_part(replies, element);) {
@@ -110,7 +110,7 @@ class AnswerPrinter {
   }
   std::string show_one(const TxnResult& done) const {
     std::string lines = done.held ? "held\n" : "did not hold\n";
-    for (const OpAnswer& answer : done.answers) {
+    for (const TxnOpResult& answer : done.answers) {
       lines += "  " + std::visit([&](const auto& it) { return show_one(it); }, answer) + "\n";
     }
     return lines;
@@ -149,7 +149,7 @@ class AnswerPrinter {
     return lines + "through " + text(feed_page.through.value()) + " of " +
            text(feed_page.revision.value());
   }
-  std::string show_one(const Usage& usage) const {
+  std::string show_one(const KeyspaceUsage& usage) const {
     return text(usage.keys) + " keys, " + text(usage.bytes) + " bytes, " + text(usage.expiring) +
            " ending, revision " + text(usage.revision.value()) + ", history after " +
            text(usage.history_begin.value()) +

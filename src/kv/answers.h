@@ -107,7 +107,7 @@ struct ScanPage {
 };
 
 // The answer to a RedisBatch, which is a batch of Redis commands (redis_verbs.h).
-struct BatchResult {
+struct RedisBatchResult {
   enum class Outcome : uint8_t {
     kDone = 0,
     // A blocking command such as BLPOP found no data, so the client must wait. `replies` has the
@@ -122,7 +122,7 @@ struct BatchResult {
   };
   Outcome end = Outcome::kDone;
   bool held = true;                  // false if a WATCHed key has changed or a compare has failed
-  redis::Db db = 0;                  // database selected after the RedisBatch
+  redis::DbIndex db = 0;             // database selected after the RedisBatch
   Revision revision = {};            // the group's revision after the RedisBatch
   std::string_view replies = {};     // all replies, concatenated, in RESP
   std::vector<uint64_t> sizes = {};  // the length of each reply in `replies`
@@ -140,7 +140,7 @@ struct BatchResult {
   // TRACKING with NOLOOP uses this range to recognize a client's own writes. `first_revision` is 0
   // in a query.
   Revision first_revision = {};
-  std::vector<redis::ScriptCalls> script_calls = {};
+  std::vector<redis::ScriptCallCount> script_calls = {};
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -159,23 +159,23 @@ struct BatchResult {
       io("again", self.again);
     }
   }
-  bool operator==(const BatchResult&) const = default;
+  bool operator==(const RedisBatchResult&) const = default;
 };
 
-using OpAnswer =
+using TxnOpResult =
     std::variant<Status, GetResult, PutResult, DeleteResult, TouchResult, IncrementResult>;
 
 struct TxnResult {
   bool held = false;  // all compares were true, so `then` ran
   Revision revision = {};
-  std::vector<OpAnswer> answers = {};
+  std::vector<TxnOpResult> answers = {};
 };
 
 // The answer to a write such as Delete or Txn. The Api translates these writes into Redis commands
-// (see Request in commands.h), and builds the answer from the Redis replies. Only those replies
-// travel between nodes, so this type needs no encoding.
-using RequestAnswer = std::variant<Status, GetResult, PutResult, DeleteResult, TouchResult,
-                                   IncrementResult, TxnResult>;
+// (see TranslatedRequest in commands.h), and builds the answer from the Redis replies. Only those
+// replies travel between nodes, so this type needs no encoding.
+using TranslatedResult = std::variant<Status, GetResult, PutResult, DeleteResult, TouchResult,
+                                      IncrementResult, TxnResult>;
 
 struct RateLimitResult {
   bool allowed = false;
@@ -194,8 +194,8 @@ struct RateLimitResult {
 // The result of any command or query: an error, or the answer type that the command declares.
 using Answer =
     std::variant<Status, GetResult, PutResult, DeleteResult, PutManyResult, GetManyResult, ScanPage,
-                 RateLimitResult, ChangeList, Usage, ExpireResult, AdminResult, FindResult,
-                 IndexList, BatchResult, ChangeFeedPage>;
+                 RateLimitResult, ChangeList, KeyspaceUsage, ExpireResult, AdminResult, FindResult,
+                 IndexList, RedisBatchResult, ChangeFeedPage>;
 
 void encode(const Answer& answer, std::string& out);
 // Writes the same bytes as the overload above, without constructing an Answer. This keeps Put fast.
@@ -207,5 +207,5 @@ void encode(const PutResult& written, std::string& out);
 
 template <>
 inline constexpr std::array<std::string_view, 4>
-    quorate::verb::kNamesOf<quorate::kv::BatchResult::Outcome> = {"done", "blocked", "writes",
-                                                                  "too_long"};
+    quorate::verb::kNamesOf<quorate::kv::RedisBatchResult::Outcome> = {"done", "blocked", "writes",
+                                                                       "too_long"};

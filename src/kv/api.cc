@@ -40,7 +40,7 @@ void add(const TouchResult& part, TouchResult& sum) {
 
 void add(const AdminResult& part, AdminResult& sum) { sum.steps += part.steps; }
 
-void add(const Usage& part, Usage& sum) {
+void add(const KeyspaceUsage& part, KeyspaceUsage& sum) {
   sum.keys += part.keys;
   sum.bytes += part.bytes;
   sum.expiring += part.expiring;
@@ -109,14 +109,14 @@ auto page_to(OnAnswer<T> done) {
 std::string_view value_of(const Item& item) { return item.value; }
 std::string_view value_of(const IndexHit& hit) { return hit.item.value; }
 
-struct PageBounds {
+struct PageLimits {
   bool backwards = false;
   uint64_t items_max = 0;
   uint64_t bytes_max = 0;
 };
 
 template <class Asked>
-PageBounds page_bounds_of(const Asked& asked) {
+PageLimits page_bounds_of(const Asked& asked) {
   return {asked.backwards, bounded(asked.limit, limits::kScanItemsMax),
           bounded(asked.bytes_max, limits::kScanBytesMax)};
 }
@@ -124,7 +124,7 @@ PageBounds page_bounds_of(const Asked& asked) {
 // Tells merge_pages() where a page type keeps its entries (`list`), and by which field of an entry
 // they are sorted (`place`).
 template <class Whole, class Each>
-struct PageLayout {
+struct PageAccessors {
   std::vector<Each> Whole::*list;
   std::string_view Each::*place;
 };
@@ -133,8 +133,8 @@ struct PageLayout {
 // know its entries up to its resume position. So the result ends at the earliest resume position of
 // any group. Entries beyond that are dropped here, and fetched again for the next page.
 template <class Whole, class Each>
-Whole merge_pages(const PageBounds& bounds, std::vector<Whole> pages,
-                  PageLayout<Whole, Each> shape) {
+Whole merge_pages(const PageLimits& bounds, std::vector<Whole> pages,
+                  PageAccessors<Whole, Each> shape) {
   const auto comes_before = [&](std::string_view left, std::string_view right) {
     return bounds.backwards ? right < left : left < right;
   };
@@ -179,8 +179,8 @@ struct PageCodec {
   }
   void encode(const Whole& page, std::string& out) const { kv::encode(Answer(page), out); }
 
-  PageBounds bounds;
-  PageLayout<Whole, Each> shape;
+  PageLimits bounds;
+  PageAccessors<Whole, Each> shape;
 };
 
 // Merges the status of an index in one group into the list for the whole keyspace. The entry counts
@@ -300,7 +300,8 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
 }
 
 bool Api::shrinks(GroupId group, Validated<Put> command) {
-  const LocalRead here = proposer_.read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
+  const LocalReadView here =
+      proposer_.read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
   const State* const state = typed<State>(here.machine);
   if (state == nullptr) {
     return false;
@@ -554,7 +555,7 @@ void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> do
   fan_out->left = groups.size();
   for (const GroupId group : groups) {
     ask(group, *checked, options,
-        [fan_out](const Result<Usage>& usage, const AnswerOrigin& origin) {
+        [fan_out](const Result<KeyspaceUsage>& usage, const AnswerOrigin& origin) {
           fan_out->on_part(usage, origin);
         });
   }
@@ -693,14 +694,14 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
   return Status::success();
 }
 
-redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
-                             bool with_grants) const {
+redis::ClientAccess Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
+                                   bool with_grants) const {
   const auto found = partitions_.find(parent_keyspace(keyspace));
   const auto shares =
       found == partitions_.end() ? proposer_.groups() : static_cast<uint32_t>(found->second.size());
   const uint32_t share = share_of_slot(slot, shares);
-  redis::Access access{.first_slot = first_slot_of(share, shares),
-                       .end_slot = first_slot_of(share + 1, shares)};
+  redis::ClientAccess access{.first_slot = first_slot_of(share, shares),
+                             .end_slot = first_slot_of(share + 1, shares)};
   if (caller == nullptr) {
     return access;
   }
@@ -718,13 +719,14 @@ redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t
   return access;
 }
 
-void Api::propose_request(GroupId group, const Request& request, const WriteOptions& options,
-                          UniqueFunction<void(const RequestAnswer&, const AnswerOrigin&)> done) {
+void Api::propose_request(GroupId group, const TranslatedRequest& request,
+                          const WriteOptions& options,
+                          UniqueFunction<void(const TranslatedResult&, const AnswerOrigin&)> done) {
   const RedisTranslator operations(request);
   run(group, operations.run(), options,
-      [decoder = operations.decoder(), done = std::move(done)](const Result<BatchResult>& ran,
+      [decoder = operations.decoder(), done = std::move(done)](const Result<RedisBatchResult>& ran,
                                                                const AnswerOrigin& origin) mutable {
-        done(ran.ok() ? decoder.decode(*ran) : RequestAnswer(ran.status()), origin);
+        done(ran.ok() ? decoder.decode(*ran) : TranslatedResult(ran.status()), origin);
       });
 }
 

@@ -41,7 +41,7 @@ struct WriteOptions {
   // The session by which a group detects retries of this write. A session is only valid in one
   // group. With kOwnSession, the node assigns the session itself.
   SessionId session = {};
-  CommandKey key = {};  // idempotency key; unlike a session, it works across groups
+  IdempotencyKey key = {};  // idempotency key; unlike a session, it works across groups
   Duration timeout = Duration::seconds(10);
   // An optional fencing token (see kMayBeFenced). The strings that it points to must stay valid
   // until the call returns.
@@ -117,7 +117,7 @@ class Api {
       return;
     }
     const GroupId group = route(*checked);
-    const LocalRead here = proposer_.read_here(group, ServiceId::kKv, options.mode);
+    const LocalReadView here = proposer_.read_here(group, ServiceId::kKv, options.mode);
     const State* const state = typed<State>(here.machine);
     if (state == nullptr || (!options.routing.none() && !is_current_here(group, options.routing))) {
       return ask(group, *checked, options, std::forward<F>(done));
@@ -146,8 +146,8 @@ class Api {
   // a script: the caller's rights, and the slot range of the partition that contains `slot`.
   // `with_grants` adds the user's name and all grants; set it if the request may run a script. The
   // result points into `caller`.
-  [[nodiscard]] redis::Access access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
-                                        bool with_grants) const;
+  [[nodiscard]] redis::ClientAccess access_of(const Caller* caller, KeyspaceId keyspace,
+                                              uint16_t slot, bool with_grants) const;
   // run(), run_query() and listen() send a request to the given group. They do not check the
   // client's rights for the keys; call permit() first. run() proposes Redis commands to the log,
   // and run_query() runs them as a read. listen() is the heartbeat that keeps a node's Pub/Sub
@@ -155,7 +155,7 @@ class Api {
   template <class F>
   void run(GroupId group, const RedisBatch& command, const WriteOptions& options, F&& done) {
     if (const Status known = command.check_known(); !known.ok()) {
-      return done(Result<BatchResult>(Status(Code::kInvalidArgument, known.message())),
+      return done(Result<RedisBatchResult>(Status(Code::kInvalidArgument, known.message())),
                   AnswerOrigin{});
     }
     if (proposer_.is_clock_skewed() && !command.is_clock_skewed) {
@@ -269,14 +269,14 @@ class Api {
     return group_of(verb->keyspace, verb->name);
   }
 
-  // Writes such as Delete and Txn (see Request) have no command of their own in the log. This
-  // overload sends them as Redis commands, and converts the replies back to the typed answer.
+  // Writes such as Delete and Txn (see TranslatedRequest) have no command of their own in the log.
+  // This overload sends them as Redis commands, and converts the replies back to the typed answer.
   template <class V, class F>
   requires kIsRequest<V>
   void propose(GroupId group, Validated<V> checked, const WriteOptions& options, F&& done) {
     propose_request(
         group, *checked, options,
-        [done = std::forward<F>(done)](const RequestAnswer& answer,
+        [done = std::forward<F>(done)](const TranslatedResult& answer,
                                        const AnswerOrigin& origin) mutable {
           using T = typename V::Answer;
           const T* const fields = std::get_if<T>(&answer);
@@ -284,8 +284,8 @@ class Api {
                origin);
         });
   }
-  void propose_request(GroupId group, const Request& request, const WriteOptions& options,
-                       UniqueFunction<void(const RequestAnswer&, const AnswerOrigin&)> done);
+  void propose_request(GroupId group, const TranslatedRequest& request, const WriteOptions& options,
+                       UniqueFunction<void(const TranslatedResult&, const AnswerOrigin&)> done);
   template <class V, class F>
   void propose(GroupId group, Validated<V> checked, const WriteOptions& options, F&& done) {
     const V& command = *checked;

@@ -19,20 +19,20 @@ namespace {
 class ApiTest : public ::testing::Test {
  protected:
   std::string put(std::string_view key, std::string_view value, const WriteOptions& options = {}) {
-    std::string said = "nothing";
+    std::string printed = "nothing";
     api.write(Put{.key = key, .value = value}, options,
               [&](const Result<PutResult>& written, const AnswerOrigin&) {
-                said = written.ok() ? "version " + std::to_string(written->version)
-                                    : written.status().to_string();
+                printed = written.ok() ? "version " + std::to_string(written->version)
+                                       : written.status().to_string();
               });
-    return said;
+    return printed;
   }
   std::string get(std::string_view key) {
-    std::string said = "nothing";
+    std::string printed = "nothing";
     api.get({.key = key}, {}, [&](const Result<GetResult>& found, const AnswerOrigin&) {
-      said = found.ok() ? std::string(found->item.value) : found.status().to_string();
+      printed = found.ok() ? std::string(found->item.value) : found.status().to_string();
     });
-    return said;
+    return printed;
   }
   Status put_many(const std::vector<std::string>& keys, const WriteOptions& options = {},
                   bool if_all_absent = false) {
@@ -103,19 +103,19 @@ TEST_F(ApiTest, a_direct_read_and_a_query_return_the_same_value) {
 
 TEST_F(ApiTest, command_errors_and_environment_errors_are_both_returned_as_a_status) {
   put("a", "1");
-  std::string said;
+  std::string printed;
   api.write(Increment{.key = "a", .delta = INT64_MAX}, {},
             [&](const Result<IncrementResult>& result, const AnswerOrigin&) {
-              said = result.status().to_string();
+              printed = result.status().to_string();
             });
-  EXPECT_EQ(said, "precondition_failed: increment or decrement would overflow");
+  EXPECT_EQ(printed, "precondition_failed: increment or decrement would overflow");
   cluster.injected_error[api.group_of("a")] = Status(Code::kUnavailable, "no leader");
   EXPECT_EQ(put("a", "2"), "unavailable: no leader");
   EXPECT_EQ(get("a"), "unavailable: no leader");
 }
 
 TEST_F(ApiTest, a_retry_with_the_same_key_is_applied_once) {
-  const WriteOptions once{.key = CommandKey::of("order-1")};
+  const WriteOptions once{.key = IdempotencyKey::of("order-1")};
   EXPECT_EQ(put("a", "1", once), "version 1");
   EXPECT_EQ(put("a", "1", once), "version 1");
   EXPECT_EQ(put("a", "1"), "version 2");
@@ -170,7 +170,7 @@ TEST_F(ApiTest, the_answer_to_a_batch_is_limited_wherever_its_keys_live) {
 
 TEST_F(ApiTest, a_batch_done_in_part_is_an_unknown_outcome_that_a_retry_completes) {
   const std::vector<std::string> keys = many_keys(100);
-  const WriteOptions once{.key = CommandKey::of("batch-1")};
+  const WriteOptions once{.key = IdempotencyKey::of("batch-1")};
   cluster.injected_error[GroupId(3)] = Status(Code::kUnavailable, "no leader");
   const Status status = put_many(keys, once);
   EXPECT_EQ(status.code(), Code::kUnknownOutcome);
@@ -241,7 +241,7 @@ struct ManyGroups final : Proposer {
     done({}, answer, {});
     bytes_max = std::max(bytes_max, mallinfo2().uordblks);
   }
-  LocalRead read_here(GroupId, ServiceId, ReadMode) override { return {}; }
+  LocalReadView read_here(GroupId, ServiceId, ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return 100; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
     return GroupId(slot % 100 + 1);
@@ -298,7 +298,7 @@ TEST_F(ApiTest, a_prefix_with_a_hash_tag_queries_only_one_group) {
 
 TEST_F(ApiTest, ranges_are_removed_in_all_groups_and_stats_are_sums) {
   ASSERT_TRUE(put_many(many_keys(200)).ok());
-  api.stats({}, {}, [](const Result<Usage>& usage, const AnswerOrigin&) {
+  api.stats({}, {}, [](const Result<KeyspaceUsage>& usage, const AnswerOrigin&) {
     EXPECT_EQ(usage->keys, 200u);
     EXPECT_EQ(usage->bytes, 200u * 14);
   });

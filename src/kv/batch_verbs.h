@@ -17,7 +17,7 @@ inline constexpr Rule kPutItems = {
     .min = 1,
     .max = limits::kBatchItemsMax,
     .example = R"([{"key":"a","value":"1"},{"key":"b","value":"2","ttl":"30s"}])",
-    .resource = Resource::kName};
+    .resource = ResourceRole::kName};
 inline constexpr Rule kTxnPart = {.max = limits::kBatchItemsMax};
 
 struct PutMany {
@@ -27,7 +27,7 @@ struct PutMany {
       .text = "Store many keys in one request.",
       .rights = rights::kWrite,
       .http = "POST /v1/kv:put_many",
-      .said = "ok, {count} stored",
+      .cli_text = "ok, {count} stored",
       .details =
           "The request needs one round of consensus in each Raft group that holds some of the "
           "keys. An item may have a ttl or an expires_at_ms. Use key_base64 and value_base64 for "
@@ -64,7 +64,7 @@ struct DeleteMany {
                                  .text = "Delete many keys.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv:delete_many",
-                                 .said = "{count} deleted"};
+                                 .cli_text = "{count} deleted"};
   KeyspaceId keyspace = {};
   std::vector<std::string_view> keys = {};
   static constexpr void fields(auto& self, auto& io) {
@@ -81,7 +81,7 @@ struct TouchMany {
                                  .text = "Set or remove the TTL of many keys.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv:touch_many",
-                                 .said = "{count} touched",
+                                 .cli_text = "{count} touched",
                                  .details = "Give either 'ttl' or 'persist'."};
   KeyspaceId keyspace = {};
   Expiration lifetime = {};
@@ -97,12 +97,12 @@ struct TouchMany {
 // Removes at most `limit` keys from the front of the range; the answer says if more are left.
 struct DeleteRange {
   using Answer = DeleteResult;
-  using Response = RangeResponse;
+  using Response = DeleteRangeResponse;
   static constexpr Verb kVerb = {.name = "delete_range",
                                  .text = "Delete keys by prefix or range, in small steps.",
                                  .rights = rights::kWrite | rights::kDangerous,
                                  .http = "POST /v1/kv:delete_range",
-                                 .said = "{count} deleted",
+                                 .cli_text = "{count} deleted",
                                  .details =
                                      "One request deletes at most 'limit' keys in each Raft group. "
                                      "The response says whether more keys remain."};
@@ -238,7 +238,7 @@ struct CreateIndex {
                                  .text = "Create an index on a field of JSON values.",
                                  .rights = rights::kAdmin,
                                  .http = "POST /v1/kv:create_index",
-                                 .said = "{changed?ok:ok, it already exists}",
+                                 .cli_text = "{changed?ok:ok, it already exists}",
                                  .details =
                                      "The index is built in the background, and every write keeps "
                                      "it up to date. Use dots for a nested field, as in user.age. "
@@ -270,7 +270,7 @@ struct DropIndex {
                                  .text = "Drop an index.",
                                  .rights = rights::kAdmin,
                                  .http = "POST /v1/kv:drop_index",
-                                 .said = "{changed?ok:there was no such index}",
+                                 .cli_text = "{changed?ok:there was no such index}",
                                  .details = "Its memory is freed in the background."};
   KeyspaceId keyspace = {};
   std::string_view index = {};

@@ -58,7 +58,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     }
     done(today, answer, {query.group, index, staleness, NodeId(1)});
   }
-  LocalRead read_here(GroupId group, ServiceId service, ReadMode) override {
+  LocalReadView read_here(GroupId group, ServiceId service, ReadMode) override {
     if (!reads_here || !injected_error_of(group).ok()) {
       return {};
     }

@@ -11,7 +11,7 @@
 #include "kv/ordered.h"
 #include "verb/bytes.h"
 #include "verb/call.h"
-#include "verb/machine_verbs.h"
+#include "verb/verb_machine_base.h"
 
 namespace quorate::kv {
 namespace {
@@ -83,7 +83,7 @@ bool decode(std::string_view bytes, Put& put) {
   if (reader.u8() != position_of<Put, Command>()) {
     return false;
   }
-  FromBytes(reader).decode_into(put);
+  FieldDecoder(reader).decode_into(put);
   return reader.done() && LimitChecker::fits(put, kAnyValue);
 }
 
@@ -100,7 +100,7 @@ bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& 
 void encode(const Answer& answer, std::string& out) { write_answer(answer, out); }
 
 void encode(const PutResult& written, std::string& out) {
-  ShortWriter<64> numbers;
+  FixedBufferWriter<64> numbers;
   numbers.u8(static_cast<uint8_t>(Code::kOk));
   numbers.u8(position_of<PutResult, Answer>());
   numbers.id(written.revision);
@@ -224,7 +224,7 @@ Stamp Expiration::end(Stamp at, Stamp current) const {
 
 // ---- ranges -------------------------------------------------------------------------------------
 
-Result<FindBounds> bounds_of(const ValueRange& range) {
+Result<IndexScanRange> bounds_of(const IndexValueRange& range) {
   const Result<std::string> equals = ordered(range.equals, "equals");
   const Result<std::string> from = ordered(range.from, "from");
   const Result<std::string> above = ordered(range.above, "above");
@@ -243,12 +243,12 @@ Result<FindBounds> bounds_of(const ValueRange& range) {
                   "bound ('to' or 'below')");
   }
   if (!equals->empty()) {
-    return FindBounds{*equals, prefix_end(*equals)};
+    return IndexScanRange{*equals, prefix_end(*equals)};
   }
   if (!begin.empty() && !end.empty() && begin_of_kind(begin) != begin_of_kind(end)) {
     return Status(Code::kInvalidArgument, "both ends of the range must have the same type");
   }
-  FindBounds bounds;
+  IndexScanRange bounds;
   if (!begin.empty()) {
     bounds.begin = from->empty() ? prefix_end(*above) : *from;
     bounds.end = end_of_kind(begin);

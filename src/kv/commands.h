@@ -52,11 +52,11 @@ using Command =
 
 // The writes that have no command of their own in the state machine. The Api translates each into a
 // batch of Redis commands (a RedisBatch); see redis_translator.h.
-using Request =
+using TranslatedRequest =
     std::variant<Delete, Touch, Increment, Append, SetRange, DeleteMany, TouchMany, Txn>;
 
 template <class Verb>
-inline constexpr bool kIsRequest = std::is_constructible_v<Request, const Verb&>;
+inline constexpr bool kIsRequest = std::is_constructible_v<TranslatedRequest, const Verb&>;
 template <class Verb>
 inline constexpr bool kMayBeFenced =
     std::is_constructible_v<Fenced::Op, const Verb&> || kIsRequest<Verb>;

@@ -28,15 +28,15 @@ std::vector<Command> commands() {
           "k",
           std::string_view("\0x", 2),
           Expiration::lasting(Duration::seconds(5)),
-          {Condition::Kind::kValue, 0, "old"},
+          {WriteCondition::Kind::kValue, 0, "old"},
           true},
       Put{space,
           "k",
           "",
           Expiration::until(Stamp::from_millis(77)),
-          {Condition::Kind::kVersion, 9, {}},
+          {WriteCondition::Kind::kVersion, 9, {}},
           false},
-      Put{space, "k", "", Expiration::keep(), {Condition::Kind::kAbsent, 0, {}}, false},
+      Put{space, "k", "", Expiration::keep(), {WriteCondition::Kind::kAbsent, 0, {}}, false},
       kv::RedisBatch{.is_speculative = true,
                      .keyspace = space,
                      .seed = 9,
@@ -73,7 +73,7 @@ std::vector<Command> commands() {
       DropKeyspace{space},
       Cleanup{99},
       Fenced{{DomainId(3), "report", Token(1u << 20)},
-             Put{space, "k", "v", {}, {Condition::Kind::kVersion, 9, {}}, true}},
+             Put{space, "k", "v", {}, {WriteCondition::Kind::kVersion, 9, {}}, true}},
       Fenced{{DomainId(), "r", Token(1)},
              kv::RedisBatch{.keyspace = space, .commands = "\2\3del\1k"}},
   };
@@ -107,14 +107,21 @@ std::vector<Answer> answers() {
       PutManyResult{10, Revision(500)},
       GetManyResult{{item, Item{}, forever}},
       ScanPage{{item, forever}, "k", Revision(4)},
-      BatchResult{
-          BatchResult::Outcome::kBlocked, true, 3, Revision(9), "_\r\n", {3}, true, 100, "again"},
+      RedisBatchResult{RedisBatchResult::Outcome::kBlocked,
+                       true,
+                       3,
+                       Revision(9),
+                       "_\r\n",
+                       {3},
+                       true,
+                       100,
+                       "again"},
       RateLimitResult{true, 3, Duration::micros(1), Duration::seconds(100)},
       ChangeList{{{Change::Kind::kPut, Revision(1), "k", "v", 1, "", false},
                   {Change::Kind::kExpire, Revision(2), "k", "", 0, "v", true}},
                  Revision(2),
                  Revision(3)},
-      Usage{1, 2, 3, Revision(4), Revision(5), 6, 7, 8},
+      KeyspaceUsage{1, 2, 3, Revision(4), Revision(5), 6, 7, 8},
       ExpireResult{17},
       AdminResult{3},
       FindResult{{{std::string_view("\x20k"), item}, {std::string_view("\x21key"), forever_key}},
@@ -194,8 +201,8 @@ TEST(kv_codec, records_of_all_releases_are_read) {
 TEST(kv_codec, arbitrary_bytes_are_handled_safely_and_identically_on_every_replica) {
   Prng prng(testing::seed(1));
   State state;
-  HostedMachine<State> heard;
-  HostedMachine<State> undelivered;
+  MachineAdapter<State> heard;
+  MachineAdapter<State> undelivered;
   uint64_t applied = 0;
   for (int round = 0; round < 100'000; ++round) {
     std::string bytes = noise(prng);

@@ -63,9 +63,9 @@ inline constexpr Rule kTtlOrKeep = {.text = "Keep the current expiry time."};
 inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
 inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};
 
-using Condition = redis::Condition;
+using WriteCondition = redis::WriteCondition;
 
-// A Condition field with this rule also accepts the parameter "if_absent".
+// A WriteCondition field with this rule also accepts the parameter "if_absent".
 inline constexpr Rule kMayBeAbsent = {.text = "Only if the key does not exist."};
 
 }  // namespace quorate::kv
@@ -75,6 +75,6 @@ template <>
 inline constexpr std::array<std::string_view, 4> kNamesOf<kv::Expiration::Kind> = {
     "forever", "keep", "for", "until"};
 template <>
-inline constexpr std::array<std::string_view, 6> kNamesOf<kv::Condition::Kind> = {
+inline constexpr std::array<std::string_view, 6> kNamesOf<kv::WriteCondition::Kind> = {
     "none", "absent", "present", "version", "modified", "value"};
 }  // namespace quorate::verb

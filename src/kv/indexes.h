@@ -39,7 +39,7 @@ class SecondaryIndexes {
   // kLargeDocumentBytes is followed by a yield, because a write may parse three of them.
   void set_yielder(state::Yielder* yielder) { yielder_ = yielder; }
   static constexpr size_t kLargeDocumentBytes = 1024 * 1024;
-  // The cost of the index entries that were visited or changed, in the unit of Keys::work().
+  // The cost of the index entries that were visited or changed, in the unit of KeyStore::work().
   [[nodiscard]] uint64_t work() const { return work_; }
   void reset_work() { work_ = 0; }
 

@@ -13,7 +13,7 @@ class KvIndexes : public ::testing::Test {
   static constexpr KeyspaceId kShop{7};
 
   void TearDown() override { indexes.check_invariants(kShop); }
-  // Writes a key as Keys::write() does.
+  // Writes a key as KeyStore::write() does.
   void set(std::string_view key, std::string_view value, Stamp expires = Stamp::never()) {
     const TableKey table_key(kShop, RecordKind::kKey, key);
     (void)indexes.plan(kShop, key, live_record(table, table_key, {}).item.value, value);

@@ -26,14 +26,14 @@ struct Put {
       .text = "Store a value, byte for byte.",
       .rights = rights::kWrite,
       .http = "PUT /v1/kv/{key...}",
-      .said = "ok, version {version}",
+      .cli_text = "ok, version {version}",
       .details = "On success, a majority of the replicas has the value on disk."};
   static constexpr bool kMayGrow = true;
   KeyspaceId keyspace = {};
   std::string_view key = {};
   std::string_view value = {};
   Expiration lifetime = {};
-  Condition condition = {};
+  WriteCondition condition = {};
   bool with_previous = false;
   [[nodiscard]] uint8_t rights() const {
     return static_cast<uint8_t>(rights::kWrite | condition.rights() |
@@ -57,11 +57,11 @@ struct Delete {
                                  .text = "Delete a key.",
                                  .rights = rights::kWrite,
                                  .http = "DELETE /v1/kv/{key...}",
-                                 .said = "{count} deleted",
+                                 .cli_text = "{count} deleted",
                                  .details = "If there is no such key, 'count' is 0."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
-  Condition condition = {};
+  WriteCondition condition = {};
   bool with_previous = false;
   [[nodiscard]] uint8_t rights() const {
     return static_cast<uint8_t>(rights::kWrite | condition.rights() |
@@ -116,7 +116,7 @@ struct Increment {
       .text = "Add to a number atomically.",
       .rights = rights::kRead | rights::kWrite,
       .http = "POST /v1/kv/{key...}/increment",
-      .said = "{value}",
+      .cli_text = "{value}",
       .details = "The number is kept as text. A missing key counts as 0."};
   static constexpr Rule kDelta = {.text = "The number to add; it may be negative. Default: 1."};
   KeyspaceId keyspace = {};
@@ -134,12 +134,12 @@ struct Increment {
 
 struct Append {
   using Answer = PutResult;
-  using Response = SizeResponse;
+  using Response = ValueSizeResponse;
   static constexpr Verb kVerb = {.name = "append",
                                  .text = "Append to a value.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv/{key...}/append",
-                                 .said = "ok, version {version}"};
+                                 .cli_text = "ok, version {version}"};
   KeyspaceId keyspace = {};
   std::string_view key = {};
   std::string_view value = {};
@@ -154,12 +154,12 @@ struct Append {
 // Overwrites a part of the value. A gap between the old end and the offset is filled with zeros.
 struct SetRange {
   using Answer = PutResult;
-  using Response = SizeResponse;
+  using Response = ValueSizeResponse;
   static constexpr Verb kVerb = {.name = "set_range",
                                  .text = "Overwrite a part of a value.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv/{key...}/set_range",
-                                 .said = "ok, version {version}",
+                                 .cli_text = "ok, version {version}",
                                  .details = "A gap before the offset is filled with zero bytes."};
   static constexpr Rule kOffset = {.text = "The position of the first byte to overwrite."};
   KeyspaceId keyspace = {};
@@ -191,7 +191,7 @@ struct RateLimit {
   static constexpr Rule kName = {.min = 1,
                                  .max = limits::kKeyBytesMax,
                                  .example = R"("login:7")",
-                                 .resource = Resource::kName};
+                                 .resource = ResourceRole::kName};
   static constexpr Rule kBurst = {.min = 1,
                                   .max = kTokensMax,
                                   .text = "The capacity of the bucket, in tokens. Default: 1.",

@@ -30,8 +30,8 @@ uint64_t nominal_size(int64_t keys, int64_t bytes) {
 // Returns the size that is charged for a rate limit bucket: its key, plus four 8-byte numbers.
 uint64_t bucket_size(std::string_view table_key) { return table_key.size() + 32; }
 
-Usage usage_of(const UsageDelta& used) {
-  Usage usage;
+KeyspaceUsage usage_of(const UsageDelta& used) {
+  KeyspaceUsage usage;
   usage.keys = static_cast<uint64_t>(used.keys);
   usage.bytes = static_cast<uint64_t>(used.bytes);
   usage.saved_bytes = static_cast<uint64_t>(used.saved);
@@ -223,18 +223,18 @@ uint64_t KeyspaceTable::key_bytes() const {
   return bytes;
 }
 
-Usage KeyspaceTable::usage(KeyspaceId keyspace) const {
+KeyspaceUsage KeyspaceTable::usage(KeyspaceId keyspace) const {
   const auto found = spaces_.find(keyspace);
   if (found == spaces_.end()) {
     return {};
   }
-  Usage usage = usage_of(found->second.used);
+  KeyspaceUsage usage = usage_of(found->second.used);
   usage.keys_max = found->second.record.keys_max;
   usage.bytes_max = found->second.record.bytes_max;
   return usage;
 }
 
-Usage KeyspaceTable::usage() const {
+KeyspaceUsage KeyspaceTable::usage() const {
   UsageDelta sum;
   for (const auto& [keyspace, space] : spaces_) {
     sum.add(space.used);

@@ -43,7 +43,7 @@ struct UsageDelta {
 
 class KeyspaceTable {
  public:
-  KeyspaceTable(Table& table, const Eviction& eviction) : table_(table), eviction_(eviction) {}
+  KeyspaceTable(Table& table, const EvictionState& eviction) : table_(table), eviction_(eviction) {}
 
   void count(KeyspaceId keyspace, const UsageDelta& grown);
   // Counts the bucket of a rate limit that is added (`sign` is 1) or removed (-1).
@@ -88,9 +88,9 @@ class KeyspaceTable {
     return eviction_.goal().has_value() && nominal_bytes(table_) > eviction_.goal()->ceiling &&
            evictable_bytes() > 0;
   }
-  [[nodiscard]] Usage usage(KeyspaceId keyspace) const;
+  [[nodiscard]] KeyspaceUsage usage(KeyspaceId keyspace) const;
   // Returns the total usage of all keyspaces.
-  [[nodiscard]] Usage usage() const;
+  [[nodiscard]] KeyspaceUsage usage() const;
   void prefetch() const;
   // Checks the tracked usage against `counted`. The caller computes `counted` from the table, for
   // every keyspace that has keys or stored settings.
@@ -106,7 +106,7 @@ class KeyspaceTable {
   void set_record(KeyspaceId keyspace, const KeyspaceRecord& record);
 
   Table& table_;
-  const Eviction& eviction_;
+  const EvictionState& eviction_;
   std::map<KeyspaceId, KeyspaceState> spaces_;
   std::map<KeyspaceId, uint64_t> bucket_bytes_;  // by parent keyspace
   bool has_any_quota_ = false;

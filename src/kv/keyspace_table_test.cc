@@ -10,7 +10,7 @@ class KvSpaces : public ::testing::Test {
  protected:
   static constexpr KeyspaceId kShop{7};
   Table table;
-  Eviction eviction;
+  EvictionState eviction;
   KeyspaceTable spaces{table, eviction};
 };
 

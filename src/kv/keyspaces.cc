@@ -107,9 +107,9 @@ std::string name_of_database(uint32_t number, std::string_view keyspace) {
   return (is_default(keyspace) ? "db" : std::string(keyspace) + ":db") + std::to_string(number);
 }
 
-redis::Db database_named(std::string_view name) {
+redis::DbIndex database_named(std::string_view name) {
   name.remove_prefix(name.find(':') + 1);  // npos + 1 is 0
-  redis::Db db = 0;
+  redis::DbIndex db = 0;
   const bool is_one = name.starts_with("db") && !name.starts_with("db0") &&
                       read_whole(name.substr(2), db) && db < redis::kDatabases;
   return is_one ? db : 0;
@@ -157,7 +157,7 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
 // ---- reading -----------------------------------------------------------------------------------
 
 std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
-  const LocalRead here =
+  const LocalReadView here =
       proposer_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
   const auto* const state = typed<meta::State>(here.machine);
   std::optional<meta::CatalogObject> object;
@@ -175,7 +175,7 @@ std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
 }
 
 void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal) {
-  const redis::Db db = database_named(name);
+  const redis::DbIndex db = database_named(name);
   const std::string parent = parent_name(name);
   if (is_default(parent)) {
     done({}, keyspace_of(KeyspaceId(), db));
@@ -219,7 +219,7 @@ void Keyspaces::enter(const Keyspace& found, const Shared& done) {
 }
 
 void Keyspaces::find(const std::string& name, Done<Keyspace> done) {
-  if (const redis::Db db = database_named(name); db != 0) {
+  if (const redis::DbIndex db = database_named(name); db != 0) {
     return find_catalogued(
         parent_name(name),
         [name, db, done = std::move(done)](const Status& status, const Keyspace& parent) mutable {
@@ -250,7 +250,8 @@ void Keyspaces::find_catalogued(const std::string& name, Done<Keyspace> done, bo
       is_internal);
 }
 
-void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode) {
+void Keyspaces::list(const std::string& after, uint32_t limit, Done<KeyspacePage> done,
+                     ReadMode mode) {
   meta_.query(
       meta::ListObjects{ServiceId::kKv, after, limit}, mode,
       [after, done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
@@ -263,7 +264,7 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, 
           }
           return;
         }
-        List list{.keyspaces = {}, .more = found->more};
+        KeyspacePage list{.keyspaces = {}, .more = found->more};
         // The default keyspace exists even if it was never stored. Insert it in sort order.
         bool has_default = after >= kDefaultKeyspace;
         for (const meta::CatalogObject& object : found->objects) {
@@ -393,19 +394,20 @@ void Keyspaces::apply_settings(const Keyspace& keyspace, const Shared& done) {
   const SetCompression compression{.keyspace = keyspace.id,
                                    .revision = keyspace.settings.revision,
                                    .above = keyspace.settings.compress_above};
-  tell_groups(keyspace, command, [this, keyspace, compression, done](const Status& told) {
-    if (!told.ok()) {
-      (*done)(told, {});
-      return;
-    }
-    tell_groups(keyspace, compression, [this, keyspace, done](const Status& status) {
-      if (status.ok()) {
-        finish_settling(keyspace, done);
-      } else {
-        (*done)(status, {});
-      }
-    });
-  });
+  tell_groups(keyspace, command,
+              [this, keyspace, compression, done](const Status& broadcast_status) {
+                if (!broadcast_status.ok()) {
+                  (*done)(broadcast_status, {});
+                  return;
+                }
+                tell_groups(keyspace, compression, [this, keyspace, done](const Status& status) {
+                  if (status.ok()) {
+                    finish_settling(keyspace, done);
+                  } else {
+                    (*done)(status, {});
+                  }
+                });
+              });
 }
 
 void Keyspaces::finish_settling(const Keyspace& keyspace, const Shared& done) {
@@ -475,18 +477,19 @@ void Keyspaces::begin_drop(const Keyspace& keyspace, const Shared& done) {
 
 void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
   api_.define(keyspace.id, keyspace.partitions);
-  tell_groups(keyspace, DropKeyspace{keyspace.id}, [this, keyspace, done](const Status& told) {
-    if (!told.ok()) {
-      (*done)(told, {});
-      return;
-    }
-    meta::ChangeObject change = change_of(keyspace);
-    change.remove = true;
-    meta_.apply(change, [keyspace, done](const meta::Answer& answer, const AnswerOrigin&) {
-      const bool is_gone = answer.ok() || answer.status().code() == Code::kNotFound;
-      (*done)(is_gone ? Status() : answer.status(), keyspace);
-    });
-  });
+  tell_groups(
+      keyspace, DropKeyspace{keyspace.id}, [this, keyspace, done](const Status& broadcast_status) {
+        if (!broadcast_status.ok()) {
+          (*done)(broadcast_status, {});
+          return;
+        }
+        meta::ChangeObject change = change_of(keyspace);
+        change.remove = true;
+        meta_.apply(change, [keyspace, done](const meta::Answer& answer, const AnswerOrigin&) {
+          const bool is_gone = answer.ok() || answer.status().code() == Code::kNotFound;
+          (*done)(is_gone ? Status() : answer.status(), keyspace);
+        });
+      });
 }
 
 // Sends an idempotent command to every group of the keyspace. Reports the first failure, if any.

@@ -41,7 +41,7 @@ inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 [[nodiscard]] std::string name_of_database(uint32_t number,
                                            std::string_view keyspace = kDefaultKeyspace);
 // Returns the database number in a name such as "shop:db3", or 0 if the name has none.
-[[nodiscard]] redis::Db database_named(std::string_view name);
+[[nodiscard]] redis::DbIndex database_named(std::string_view name);
 // Returns the keyspace of a database: "shop" for "shop:db3". Other names are returned unchanged.
 [[nodiscard]] std::string parent_name(std::string_view name);
 
@@ -87,9 +87,9 @@ class Keyspaces {
     std::string name;
     uint32_t partitions = 1;
     SettingsUpdate requested = {};
-    CommandKey key = {};  // idempotency key, so that a retry does not get already_exists
+    IdempotencyKey key = {};  // idempotency key, so that a retry does not get already_exists
   };
-  struct List {
+  struct KeyspacePage {
     std::vector<Keyspace> keyspaces = {};
     bool more = false;
   };
@@ -106,7 +106,7 @@ class Keyspaces {
   void find(const std::string& name, Done<Keyspace> done);
   // Lists the keyspaces in the order of their names. The list includes the default keyspace, but
   // not the Redis databases 1 to 15.
-  void list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode = {});
+  void list(const std::string& after, uint32_t limit, Done<KeyspacePage> done, ReadMode mode = {});
 
   void create(const CreateRequest& creation, Done<Keyspace> done);
   void change(const std::string& name, const SettingsUpdate& requested, Done<Keyspace> done);

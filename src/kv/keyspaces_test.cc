@@ -27,19 +27,19 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
 
   auto note() {
     return [this](const Status& status, const Keyspace& keyspace) {
-      said = status;
+      last_status = status;
       last = keyspace;
     };
   }
   Status create(const std::string& name, uint32_t partitions = 1,
                 Keyspaces::SettingsUpdate requested = {}) {
     keyspaces.create({.name = name, .partitions = partitions, .requested = requested}, note());
-    return said;
+    return last_status;
   }
   KeyspaceId resolve(const std::string& name) {
     KeyspaceId number(999);
     keyspaces.resolve(name, [&](const Status& status, KeyspaceId id) {
-      said = status;
+      last_status = status;
       number = id;
     });
     return number;
@@ -55,8 +55,8 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
   }
   std::string names(const std::string& after = "", uint32_t limit = 100) {
     std::string text;
-    keyspaces.list(after, limit, [&](const Status& status, const Keyspaces::List& list) {
-      said = status;
+    keyspaces.list(after, limit, [&](const Status& status, const Keyspaces::KeyspacePage& list) {
+      last_status = status;
       for (const Keyspace& keyspace : list.keyspaces) {
         text += keyspace.name + " ";
       }
@@ -68,13 +68,13 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
   Cluster cluster;
   Api api{cluster};
   Keyspaces keyspaces{api, cluster};
-  Status said;
+  Status last_status;
   Keyspace last;
   std::set<GroupId> groups;
 };
 
 TEST_P(KeyspacesTest, each_partition_of_a_keyspace_is_in_a_different_group) {
-  ASSERT_TRUE(create("one").ok()) << said.to_string();
+  ASSERT_TRUE(create("one").ok()) << last_status.to_string();
   EXPECT_EQ(last.settings.stage, LifecycleStage::kReady);
   ASSERT_TRUE(create("four", 4).ok());
   for (const auto& [name, expected] : {std::pair("one", 1u), std::pair("four", 4u)}) {
@@ -112,14 +112,14 @@ TEST_P(KeyspacesTest, a_quota_is_divided_among_the_partitions_and_can_be_changed
   }
   EXPECT_EQ(stored, 10u);
   keyspaces.change("small", {.keys_max = 20, .bytes_max = {}}, note());
-  EXPECT_TRUE(said.ok());
+  EXPECT_TRUE(last_status.ok());
   EXPECT_EQ(last.settings.revision, 2u);
   for (int number = 0; number < 100; ++number) {
     stored += put(id, "n" + std::to_string(number)).ok() ? 1 : 0;
   }
   EXPECT_EQ(stored, 20u);
   keyspaces.change("default", {.keys_max = 4, .bytes_max = {}}, note());
-  EXPECT_TRUE(said.ok()) << said.to_string();
+  EXPECT_TRUE(last_status.ok()) << last_status.to_string();
   stored = 0;
   for (int number = 0; number < 100; ++number) {
     stored += put({}, "d" + std::to_string(number)).ok() ? 1 : 0;
@@ -132,26 +132,26 @@ TEST_P(KeyspacesTest, dropping_a_keyspace_deletes_its_keys_and_frees_its_name) {
   const KeyspaceId old = resolve("a");
   ASSERT_TRUE(put(old, "k").ok());
   keyspaces.drop("a", note());
-  EXPECT_TRUE(said.ok());
+  EXPECT_TRUE(last_status.ok());
   (void)resolve("a");
-  EXPECT_EQ(said.code(), Code::kNotFound);
+  EXPECT_EQ(last_status.code(), Code::kNotFound);
   EXPECT_EQ(put(old, "k").code(), Code::kNotFound) << "a write that was under way";
   ASSERT_TRUE(create("a").ok());
   EXPECT_NE(resolve("a"), old);
   keyspaces.drop("nobody", note());
-  EXPECT_EQ(said.code(), Code::kNotFound);
+  EXPECT_EQ(last_status.code(), Code::kNotFound);
   keyspaces.drop("default", note());
-  EXPECT_EQ(said.code(), Code::kInvalidArgument);
+  EXPECT_EQ(last_status.code(), Code::kInvalidArgument);
 }
 
 TEST_P(KeyspacesTest, a_later_call_completes_an_interrupted_create_or_drop) {
   cluster.injected_error[GroupId(2)] = Status(Code::kUnavailable, "no leader");
   EXPECT_EQ(create("a", 4, {.keys_max = 4, .bytes_max = {}}).code(), Code::kUnavailable);
   (void)resolve("a");
-  EXPECT_EQ(said.code(), Code::kUnavailable) << "no write before its quota";
+  EXPECT_EQ(last_status.code(), Code::kUnavailable) << "no write before its quota";
   cluster.injected_error.clear();
   const KeyspaceId id = resolve("a");
-  EXPECT_TRUE(said.ok());
+  EXPECT_TRUE(last_status.ok());
   size_t stored = 0;
   for (int number = 0; number < 100; ++number) {
     stored += put(id, "k" + std::to_string(number)).ok() ? 1 : 0;
@@ -159,13 +159,13 @@ TEST_P(KeyspacesTest, a_later_call_completes_an_interrupted_create_or_drop) {
   EXPECT_EQ(stored, 4u);
   cluster.injected_error[GroupId(3)] = Status(Code::kUnavailable, "no leader");
   keyspaces.drop("a", note());
-  EXPECT_EQ(said.code(), Code::kUnavailable);
+  EXPECT_EQ(last_status.code(), Code::kUnavailable);
   cluster.injected_error.clear();
   (void)resolve("a");
-  EXPECT_EQ(said.code(), Code::kNotFound) << "it is being dropped";
+  EXPECT_EQ(last_status.code(), Code::kNotFound) << "it is being dropped";
   keyspaces.drop("a", note());
-  EXPECT_TRUE(said.ok()) << said.to_string();
-  EXPECT_TRUE(create("a").ok()) << said.to_string();
+  EXPECT_TRUE(last_status.ok()) << last_status.to_string();
+  EXPECT_TRUE(create("a").ok()) << last_status.to_string();
 }
 
 TEST_P(KeyspacesTest, the_list_is_sorted_and_includes_the_default_keyspace) {

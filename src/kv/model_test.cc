@@ -65,7 +65,9 @@ class Story {
       default: return {};
     }
   }
-  const RedisBatch& run_of(const Request& request) { return operations_.emplace(request).run(); }
+  const RedisBatch& run_of(const TranslatedRequest& request) {
+    return operations_.emplace(request).run();
+  }
   Command command() {
     texts_.clear();
     const KeyspaceId space(static_cast<uint32_t>(prng_.below(3)));

@@ -29,9 +29,9 @@ uint32_t word_at(std::string_view bytes, size_t at) {
   return word;
 }
 
-class Encoder {
+class ValueCompressor {
  public:
-  Encoder(std::string_view value, std::string& out)
+  ValueCompressor(std::string_view value, std::string& out)
       : value_(value),
         out_(out),
         bits_(std::clamp<unsigned>(static_cast<unsigned>(std::bit_width(value.size())),
@@ -111,9 +111,9 @@ class Encoder {
   std::array<uint32_t, size_t{1} << kTableBitsMax> seen_;
 };
 
-class Decoder {
+class ValueDecompressor {
  public:
-  Decoder(std::string_view packed, size_t size, std::string& out)
+  ValueDecompressor(std::string_view packed, size_t size, std::string& out)
       : in_(packed), out_(out), base_(out.size()), end_(out.size() + size) {
     out_.reserve(end_);
   }
@@ -194,12 +194,12 @@ class Decoder {
 bool pack(std::string_view value, std::string& packed) {
   ASSERT(value.size() < UINT32_MAX);
   packed.clear();
-  Encoder(value, packed).run();
+  ValueCompressor(value, packed).run();
   return packed.size() <= value.size() - value.size() / 8 && packed.size() < value.size();
 }
 
 bool unpack(std::string_view packed, size_t size, std::string& value) {
-  return Decoder(packed, size, value).run();
+  return ValueDecompressor(packed, size, value).run();
 }
 
 }  // namespace quorate::kv

@@ -42,7 +42,7 @@ struct Item {
     }
     return static_cast<uint64_t>(expires.micros());
   }
-  [[nodiscard]] redis::Key as_redis_key() const {
+  [[nodiscard]] redis::KeyEntry as_redis_key() const {
     return {found(),          type,        value, expires, version, created.value(),
             modified.value(), value_bytes, count};
   }
@@ -128,7 +128,7 @@ struct ChangeList {
   bool operator==(const ChangeList&) const = default;
 };
 
-struct Usage {  // the answer to stats
+struct KeyspaceUsage {  // the answer to stats
   static constexpr Rule kKeys = {.view = "keys"};
   static constexpr Rule kBytes = {.view = "bytes"};
   uint64_t keys = 0;
@@ -149,7 +149,7 @@ struct Usage {  // the answer to stats
     io("bytes_max", self.bytes_max, kNotForClients);
     io("saved_bytes", self.saved_bytes);
   }
-  bool operator==(const Usage&) const = default;
+  bool operator==(const KeyspaceUsage&) const = default;
 };
 
 struct ExpireResult {

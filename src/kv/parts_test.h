@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// KvParts: a fixture with Keys and its dependencies, for testing parts of the key-value machine.
+// KvParts: a fixture with KeyStore and its dependencies, for testing parts of the key-value
+// machine.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -7,7 +8,7 @@
 #include <string>
 #include <string_view>
 
-#include "kv/keys.h"
+#include "kv/key_store.h"
 #include "kv/undo.h"
 
 namespace quorate::kv {
@@ -42,11 +43,11 @@ class KvParts : public ::testing::Test {
 
   ApplyContext context{second(100), {}};
   Table table;
-  ChangeLog log;
+  ChangeSequencer log;
   RedisRows rows{table, log};
   KeyspaceTable spaces{table, rows.eviction()};
   SecondaryIndexes indexes{table};
-  Keys keys{table, log, rows, spaces, indexes};
+  KeyStore keys{table, log, rows, spaces, indexes};
   UndoLog undo{table, log, keys};
 };
 

@@ -10,7 +10,7 @@ namespace {
 
 constexpr uint8_t kKv = static_cast<uint8_t>(ServiceId::kKv);
 
-// Any verb that writes, whether it is a Command or a Request.
+// Any verb that writes, whether it is a Command or a TranslatedRequest.
 using Write = std::variant<Put, PutMany, DeleteRange, RateLimit, ExpireDue, CreateIndex, DropIndex,
                            SetCompression, Delete, Touch, Increment, Append, SetRange, DeleteMany,
                            TouchMany, Txn>;
@@ -20,7 +20,7 @@ Caller with(uint8_t bits) { return {"ada", {{kKv, false, 0, "a/", bits}}}; }
 // The table lists the rights that each command needs on the keys under "a/".
 TEST(kv_permissions, each_command_needs_its_rights) {
   const std::string_view in = "a/1";
-  const Condition is_value = {Condition::Kind::kValue, 0, "x"};
+  const WriteCondition is_value = {WriteCondition::Kind::kValue, 0, "x"};
   const struct {
     const char* what;
     Write command;

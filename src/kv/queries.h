@@ -29,17 +29,17 @@ namespace quorate::kv {
 // rights, settings, scripts and channels. base/caller.cc has a copy of this numbering.
 inline constexpr uint32_t kExtraDatabases = redis::kDatabases - 1;
 inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax - kExtraDatabases;
-[[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::Db db) {
+[[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::DbIndex db) {
   if (db == 0) {
     return parent;
   }
   return KeyspaceId(kBeforeDatabases + parent.value() * kExtraDatabases + db);
 }
-[[nodiscard]] constexpr redis::Db db_of(KeyspaceId keyspace) {
-  return static_cast<redis::Db>(keyspace.value() <= kBeforeDatabases
-                                    ? 0
-                                    : (keyspace.value() - kBeforeDatabases - 1) % kExtraDatabases +
-                                          1);
+[[nodiscard]] constexpr redis::DbIndex db_of(KeyspaceId keyspace) {
+  return static_cast<redis::DbIndex>(
+      keyspace.value() <= kBeforeDatabases
+          ? 0
+          : (keyspace.value() - kBeforeDatabases - 1) % kExtraDatabases + 1);
 }
 [[nodiscard]] constexpr KeyspaceId parent_keyspace(KeyspaceId keyspace) {
   if (keyspace.value() <= kBeforeDatabases) {
@@ -50,17 +50,17 @@ inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax - kExtraDatab
 inline constexpr uint32_t kDatabaseIdMax =
     keyspace_of(KeyspaceId(kBeforeDatabases), kExtraDatabases).value();
 
-inline constexpr Rule kInKeyspace = {.max = kDatabaseIdMax, .resource = Resource::kScope};
+inline constexpr Rule kInKeyspace = {.max = kDatabaseIdMax, .resource = ResourceRole::kScope};
 inline constexpr Rule kParentKeyspace = {.max = kBeforeDatabases};
 inline constexpr Rule kKeyName = {
     .min = 1,
     .max = limits::kKeyBytesMax,
     .text = "The key, percent-encoded. It may contain any bytes. Slashes need no encoding.",
-    .resource = Resource::kName};
+    .resource = ResourceRole::kName};
 inline constexpr Rule kKeyNames = {.min = 1,
                                    .max = limits::kBatchItemsMax,
                                    .example = R"(["a","b"])",
-                                   .resource = Resource::kName,
+                                   .resource = ResourceRole::kName,
                                    .each = &kKeyName};
 inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
 // The bound of a range may be one byte longer than the longest key. A range can then begin right
@@ -113,7 +113,7 @@ struct GetMany {
   static constexpr Rule kKeys = {.min = 1,
                                  .max = limits::kBatchItemsMax,
                                  .example = R"(["a",{"key_base64":"AP8="}])",
-                                 .resource = Resource::kName,
+                                 .resource = ResourceRole::kName,
                                  .each = &kKeyName};
   KeyspaceId keyspace = {};
   std::vector<std::string_view> keys = {};
@@ -185,13 +185,13 @@ struct Changes {
 };
 
 struct Stats {
-  using Answer = Usage;
+  using Answer = KeyspaceUsage;
   static constexpr Verb kVerb = {
       .name = "count",
       .text = "Show the number and total size of the keys.",
       .rights = rights::kRead,
       .http = "GET /v1/kv:stats",
-      .said = "{keys} keys, {bytes} bytes of keys and values, {expiring} that expire"};
+      .cli_text = "{keys} keys, {bytes} bytes of keys and values, {expiring} that expire"};
   KeyspaceId keyspace = {};
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
   static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kInKeyspace); }
@@ -233,7 +233,7 @@ struct Find {
           "nothing for the whole index. A range only matches values of the same type as its "
           "bounds: numbers, strings or booleans."};
   static constexpr Rule kPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
-  // Clients do not give `begin` and `end` directly; they are computed from a ValueRange.
+  // Clients do not give `begin` and `end` directly; they are computed from an IndexValueRange.
   static constexpr Rule kBound = {.max = kPlace.max, .internal = true};
   KeyspaceId keyspace = {};
   std::string_view index = {};
@@ -261,7 +261,7 @@ struct Find {
 
 // The values to look up in an index, as JSON scalars: either an exact value or a range. A range
 // with only one bound covers just the values of that bound's type, so "from 18" finds no strings.
-struct ValueRange {
+struct IndexValueRange {
   static constexpr Rule kFrom = {.text = "Lower bound of the values (inclusive).", .example = "18"};
   static constexpr Rule kAbove = {.text = "Lower bound of the values (exclusive)."};
   static constexpr Rule kTo = {.text = "Upper bound of the values (inclusive)."};
@@ -280,11 +280,11 @@ struct ValueRange {
     io("below", self.below, kBelow);
   }
 };
-struct FindBounds {
+struct IndexScanRange {
   std::string begin = {};
   std::string end = {};
 };
-[[nodiscard]] Result<FindBounds> bounds_of(const ValueRange& range);
+[[nodiscard]] Result<IndexScanRange> bounds_of(const IndexValueRange& range);
 
 // Returns the part of `range` that remains to be scanned after a page that ended with the key
 // `last`. The result points into `kept`.

@@ -215,7 +215,7 @@ struct KeyRecord {
   // (redis::CollectionHeader).
   std::string_view stored = {};
   bool is_packed = false;
-  Stamp fields_expire = Stamp::never();  // see redis::Key
+  Stamp fields_expire = Stamp::never();  // see redis::KeyEntry
   // The bytes that compression has saved.
   [[nodiscard]] int64_t saved() const {
     if (!is_packed) {

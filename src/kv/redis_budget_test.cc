@@ -77,7 +77,7 @@ class KvBudget : public ::testing::Test {
     if (const auto* const status = std::get_if<Status>(&answer)) {
       return "-" + std::string(row_of(status->code()).resp) + " " + status->message();
     }
-    return std::string(std::get<BatchResult>(answer).replies);
+    return std::string(std::get<RedisBatchResult>(answer).replies);
   }
 
   void expect_refusal(std::string_view resource, const std::string& text,
@@ -91,8 +91,8 @@ class KvBudget : public ::testing::Test {
     leader->check_invariants();
   }
 
-  std::optional<HostedMachine<State>> leader;
-  std::optional<HostedMachine<State>> follower;
+  std::optional<MachineAdapter<State>> leader;
+  std::optional<MachineAdapter<State>> follower;
   CountingYielder yielder;
   Index index;
   bool shares_entry = false;

@@ -14,7 +14,7 @@
 #include "base/mutant.h"
 #include "base/prng.h"
 #include "base/shrink.h"
-#include "kv/key_commands.h"
+#include "kv/key_command_executor.h"
 #include "redis/messages.h"
 #include "verb/bytes.h"
 #include "verb/call.h"
@@ -68,7 +68,7 @@ bool can_be_undone(const Command& command) {
          !std::holds_alternative<DropIndex>(command);
 }
 
-Answer answer_of(Result<BatchResult> ran) {
+Answer answer_of(Result<RedisBatchResult> ran) {
   if (!ran.ok()) {
     return ran.status();
   }
@@ -124,15 +124,16 @@ bool may_have_come_and_gone(const RedisBatch& run, const ChangeHistory& history)
   return is_found;
 }
 
-void configure_session(const RedisBatch& run, redis::Session& session) {
+void configure_session(const RedisBatch& run, redis::BatchContext& session) {
   session.db = run.db;
   session.level = run.level;
   session.seed = run.seed;
   session.may_block = run.kind == RedisBatch::Kind::kBlocking;
 }
 
-bool may_commit(BatchResult::Outcome outcome) {
-  return outcome == BatchResult::Outcome::kDone || outcome == BatchResult::Outcome::kBlocked;
+bool may_commit(RedisBatchResult::Outcome outcome) {
+  return outcome == RedisBatchResult::Outcome::kDone ||
+         outcome == RedisBatchResult::Outcome::kBlocked;
 }
 
 }  // namespace
@@ -163,15 +164,15 @@ ExecutionMode RedisExecutor::effort_of(std::string_view command) {
 }
 
 redis::Outcome RedisExecutor::read(const RedisBatch& run, redis::Arguments words, Stamp now,
-                                   redis::Reply& reply, redis::LookupCounters& lookups) {
+                                   redis::ReplyWriter& reply, redis::LookupCounters& lookups) {
   const RedisStore view(*this, run.keyspace, now);
-  redis::Session session{.view = view,
-                         .access = run.access,
-                         .now = now,
-                         .db = run.db,
-                         .level = run.level,
-                         .seed = run.seed,
-                         .steps_max = limits::kRedisReadStepsMax};
+  redis::BatchContext session{.view = view,
+                              .access = run.access,
+                              .now = now,
+                              .db = run.db,
+                              .level = run.level,
+                              .seed = run.seed,
+                              .steps_max = limits::kRedisReadStepsMax};
   const redis::Outcome outcome = redis::execute(session, words, reply);
   if (outcome == redis::Outcome::kDone) {
     lookups += session.lookups;
@@ -189,7 +190,7 @@ Answer RedisExecutor::run_query(const RedisBatch& query, Stamp now) {
     return Status(Code::kInvalidArgument, "the effects of a script cannot be sent as a query");
   }
   const RedisStore view(*this, query.keyspace, now);
-  redis::Session session{
+  redis::BatchContext session{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
   return answer_of(perform(query, session));
 }
@@ -207,17 +208,17 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   digest_ = keys_.digest();
   RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
   RedisStore store(*this, command.keyspace, context.at, &command);
-  redis::Session session{.view = store,
-                         .store = &store,
-                         .access = command.access,
-                         .now = context.at,
-                         .yielder = context.yielder,
-                         .steps_max = budget_.steps,
-                         .memory_bytes_max = budget_.memory_bytes,
-                         .is_clock_skewed = command.is_clock_skewed};
+  redis::BatchContext session{.view = store,
+                              .store = &store,
+                              .access = command.access,
+                              .now = context.at,
+                              .yielder = context.yielder,
+                              .steps_max = budget_.steps,
+                              .memory_bytes_max = budget_.memory_bytes,
+                              .is_clock_skewed = command.is_clock_skewed};
   const bool is_atomic = command.kind == RedisBatch::Kind::kAtomic;
   if (!is_speculative && !is_atomic) {
-    Result<BatchResult> ran = perform(command, session);
+    Result<RedisBatchResult> ran = perform(command, session);
     keys_.add_steps(session.steps);
     return answer_of(std::move(ran));
   }
@@ -237,7 +238,7 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   } else {
     undo_.begin();
   }
-  Result<BatchResult> ran = perform(command, session);
+  Result<RedisBatchResult> ran = perform(command, session);
   keys_.add_steps(session.steps);
   Status refusal = ran.status();
   if (ran.ok() && may_commit(ran->end)) {
@@ -296,9 +297,10 @@ bool RedisExecutor::conditions_hold(const RedisBatch& run, Stamp now) const {
 // check needs the history of recent changes, which differs between replicas. So it uses the history
 // only if this replica alone runs the commands: in a read, or when the leader runs them first and
 // replicates only their writes.
-Result<BatchResult> RedisExecutor::perform(const RedisBatch& run, redis::Session& session) {
+Result<RedisBatchResult> RedisExecutor::perform(const RedisBatch& run,
+                                                redis::BatchContext& session) {
   reuse(replies_);
-  redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
+  redis::ReplyWriter reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
   configure_session(run, session);
   has_unacked_pop_ = false;
   const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
@@ -306,10 +308,10 @@ Result<BatchResult> RedisExecutor::perform(const RedisBatch& run, redis::Session
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
   session.steps += decompressed_bytes / kWorkPerStep;
-  // `is_only_here` means that no other replica runs these commands, so WATCH may use the history.
-  const bool is_only_here = session.store == nullptr || session.effects != nullptr;
-  BatchResult ran{.held = conditions_hold(run, session.now) &&
-                          !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
+  // `is_local` means that no other replica runs these commands, so WATCH may use the history.
+  const bool is_local = session.store == nullptr || session.effects != nullptr;
+  RedisBatchResult ran{.held = conditions_hold(run, session.now) &&
+                               !(is_local && may_have_come_and_gone(run, keys_.log().history()))};
   if (session.store != nullptr) {
     ran.first_revision = log_.revision().next();
   }
@@ -321,7 +323,7 @@ Result<BatchResult> RedisExecutor::perform(const RedisBatch& run, redis::Session
        redis::read_command(reader, words_);) {
     if (keys_.work() > work_max) {
       if (is_atomic) {
-        ran.end = BatchResult::Outcome::kTooLong;
+        ran.end = RedisBatchResult::Outcome::kTooLong;
       }
       break;
     }
@@ -341,10 +343,10 @@ Result<BatchResult> RedisExecutor::perform(const RedisBatch& run, redis::Session
     }
     const bool is_stopped = outcome == redis::Outcome::kStopped;
     if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
-      ran.end = outcome == redis::Outcome::kWrites ? BatchResult::Outcome::kWrites
-                                                   : BatchResult::Outcome::kTooLong;
+      ran.end = outcome == redis::Outcome::kWrites ? RedisBatchResult::Outcome::kWrites
+                                                   : RedisBatchResult::Outcome::kTooLong;
       if (is_atomic) {
-        return BatchResult{.end = ran.end, .db = run.db};
+        return RedisBatchResult{.end = ran.end, .db = run.db};
       }
       break;
     }
@@ -366,12 +368,12 @@ Result<BatchResult> RedisExecutor::perform(const RedisBatch& run, redis::Session
   return ran;
 }
 
-void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, BatchResult& ran) {
+void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, RedisBatchResult& ran) {
   again_.clear();
   if (const std::vector<std::string>& again = blocked.again; !again.empty()) {
     redis::append_command(std::vector<std::string_view>(again.begin(), again.end()), again_);
   }
-  ran.end = BatchResult::Outcome::kBlocked;
+  ran.end = RedisBatchResult::Outcome::kBlocked;
   ran.timeout_millis = static_cast<uint64_t>(blocked.timeout_millis);
   ran.again = again_;
 }
@@ -379,13 +381,13 @@ void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, BatchResu
 // Runs the Redis command in words_. If only the leader runs it, as with a script, its writes and
 // its reply are replicated afterwards, and must fit into one Raft proposal. Their size is only
 // known afterwards, so the command is undone if they turn out too large.
-redis::Outcome RedisExecutor::step(redis::Session& session, redis::Reply& reply) {
+redis::Outcome RedisExecutor::step(redis::BatchContext& session, redis::ReplyWriter& reply) {
   if (session.effects == nullptr) {
     return redis::execute(session, words_, reply);
   }
-  const redis::Reply::Savepoint mark = reply.mark();
+  const redis::ReplyWriter::Savepoint mark = reply.mark();
   const size_t effects = effects_.size();
-  const redis::Db effects_db = session.effects_db;
+  const redis::DbIndex effects_db = session.effects_db;
   undo_.begin();
   const redis::Outcome outcome = redis::execute(session, words_, reply);
   if (effects_.size() + replies_.size() <= kSpeculationBytesMax) {
@@ -410,22 +412,22 @@ Answer RedisExecutor::replay(const RedisBatch& effects, const ApplyContext& cont
                   "the data changed after the command was executed speculatively; try again");
   }
   RedisStore store(*this, effects.keyspace, context.at);  // the leader has checked the quota
-  redis::Session session{.view = store,
-                         .store = &store,
-                         .access = effects.access,
-                         .now = context.at,
-                         .level = effects.level,
-                         .yielder = context.yielder};
+  redis::BatchContext session{.view = store,
+                              .store = &store,
+                              .access = effects.access,
+                              .now = context.at,
+                              .level = effects.level,
+                              .yielder = context.yielder};
   run_quietly(session, effects.commands);
   return kv::decode_answer(effects.answer);
 }
 
-void RedisExecutor::run_quietly(redis::Session& session, std::string_view commands) {
+void RedisExecutor::run_quietly(redis::BatchContext& session, std::string_view commands) {
   redis::Outcome outcome = redis::Outcome::kDone;
   for (Reader reader(commands);
        outcome == redis::Outcome::kDone && redis::read_command(reader, words_);) {
     replies_.clear();
-    redis::Reply reply(replies_, 2);
+    redis::ReplyWriter reply(replies_, 2);
     outcome = redis::execute(session, words_, reply);
     session.limit = {};
   }
@@ -482,15 +484,15 @@ void RedisExecutor::end_speculation(Yielder* yielder) {
 
 // ---- the store ----------------------------------------------------------------------------------
 
-RedisStore::OwnKeyHandle::OwnKeyHandle(RedisStore& store, redis::Address at)
+RedisStore::OwningKeyHandle::OwningKeyHandle(RedisStore& store, redis::DbKey at)
     : KeyHandle(keyspace_of(store.parent_, at.db), at.key) {
   name = key.view().substr(key.prefix().size());
   store.keys_.find(*this, store.now_);
 }
 
-redis::Key RedisStore::find(redis::Address at, bool with_value) const {
+redis::KeyEntry RedisStore::find(redis::DbKey at, bool with_value) const {
   const KeyRecord record = keys_.read(keyspace_of(parent_, at.db), at.key, now_);
-  redis::Key key = record.item.as_redis_key();
+  redis::KeyEntry key = record.item.as_redis_key();
   key.fields_expire = record.fields_expire;
   if (!record.is_packed) {
     key.value = record.stored;
@@ -503,7 +505,7 @@ redis::Key RedisStore::find(redis::Address at, bool with_value) const {
 
 // Returns the key's LFU counter, capped at UINT8_MAX - 1. Returns UINT8_MAX if the key is missing
 // or has expired. The lookup does not count as an access for LRU or LFU.
-uint8_t RedisStore::frequency_of(redis::Address at) const {
+uint8_t RedisStore::frequency_of(redis::DbKey at) const {
   const TableKey key(keyspace_of(parent_, at.db), RecordKind::kKey, at.key);
   if (!live_record(keys_.table(), key, now_).item.found()) {
     return UINT8_MAX;
@@ -511,13 +513,13 @@ uint8_t RedisStore::frequency_of(redis::Address at) const {
   return std::min<uint8_t>(part_.rows_.eviction().frequency_of(key.view(), now_), UINT8_MAX - 1);
 }
 
-std::string RedisStore::keys_prefix(redis::Db db) const {
+std::string RedisStore::keys_prefix(redis::DbIndex db) const {
   return std::string(TableKey(keyspace_of(parent_, db), RecordKind::kKey, {}).view());
 }
 
-Status RedisStore::put(redis::Address at, const redis::Key& key) {
+Status RedisStore::put(redis::DbKey at, const redis::KeyEntry& key) {
   part_.copied_.assign(key.value);
-  OwnKeyHandle handle(*this, at);
+  OwningKeyHandle handle(*this, at);
   if (key.type == redis::Type::kString && !keys_.indexes().empty()) {
     RETURN_IF_ERROR(
         keys_.indexes().check_unique(handle.keyspace, handle.name, part_.copied_, now_));
@@ -526,13 +528,13 @@ Status RedisStore::put(redis::Address at, const redis::Key& key) {
   return Status::success();
 }
 
-void RedisStore::remove(redis::Address at, bool keeps_rows) {
-  OwnKeyHandle handle(*this, at);
+void RedisStore::remove(redis::DbKey at, bool keeps_rows) {
+  OwningKeyHandle handle(*this, at);
   keys_.remove(handle, Change::Kind::kDelete, keeps_rows);
 }
 
-void RedisStore::expire(redis::Address at, Stamp expires) {
-  OwnKeyHandle handle(*this, at);
+void RedisStore::expire(redis::DbKey at, Stamp expires) {
+  OwningKeyHandle handle(*this, at);
   keys_.touch(handle, expires);
 }
 
@@ -556,7 +558,7 @@ void RedisStore::emit(std::string_view channel, std::string_view message, bool i
                    .value = message});
 }
 
-void RedisStore::add_unacked_pop(redis::Db db, std::string_view command) {
+void RedisStore::add_unacked_pop(redis::DbIndex db, std::string_view command) {
   if (run_ != nullptr && !run_->pop_id.empty()) {
     part_.add_unacked_pop(*run_, db, command);
   }
@@ -665,7 +667,7 @@ class VictimSampler {
     uint64_t nominal_bytes = 0;
   };
 
-  VictimSampler(const Keys& keys, const Eviction& eviction, KeyspaceId database, Stamp now)
+  VictimSampler(const KeyStore& keys, const EvictionState& eviction, KeyspaceId database, Stamp now)
       : keys_(keys),
         eviction_(eviction),
         policy_(eviction.policies().at(parent_keyspace(database))),
@@ -723,8 +725,8 @@ class VictimSampler {
     return (frequency << 32) - eviction_.age_of(table_key, now_);
   }
 
-  const Keys& keys_;
-  const Eviction& eviction_;
+  const KeyStore& keys_;
+  const EvictionState& eviction_;
   const std::string_view policy_;
   const bool is_volatile_;
   const bool draws_from_due_;
@@ -746,7 +748,8 @@ Answer RedisExecutor::run(const SweepDeleted& command, const ApplyContext&) {
 
 // ---- unacknowledged pops ------------------------------------------------------------------------
 
-void RedisExecutor::add_unacked_pop(const RedisBatch& run, redis::Db db, std::string_view command) {
+void RedisExecutor::add_unacked_pop(const RedisBatch& run, redis::DbIndex db,
+                                    std::string_view command) {
   if (redis::setting_of(RedisStore(*this, run.keyspace, {}), redis::kPopsSetting) == "once") {
     return;
   }
@@ -780,13 +783,13 @@ void RedisExecutor::give_back(const RedisRows::UnackedPop& unacked, const ApplyC
   }
   yielder_ = context.yielder;
   RedisStore store(*this, unacked.keyspace, context.at);
-  const redis::Access access;
-  redis::Session session{.view = store,
-                         .store = &store,
-                         .access = access,
-                         .now = context.at,
-                         .db = unacked.db,
-                         .yielder = context.yielder};
+  const redis::ClientAccess access;
+  redis::BatchContext session{.view = store,
+                              .store = &store,
+                              .access = access,
+                              .now = context.at,
+                              .db = unacked.db,
+                              .yielder = context.yielder};
   run_quietly(session, unacked.command);
 }
 
@@ -801,7 +804,7 @@ Answer RedisExecutor::run(const DropSubscriptions& command, const ApplyContext&)
   return AdminResult{count};
 }
 
-uint64_t RedisExecutor::publish(redis::Event event, std::string_view name,
+uint64_t RedisExecutor::publish(redis::KeyspaceEventClass event, std::string_view name,
                                 const KeyHandle& handle) {
   RedisStore store(*this, parent_keyspace(handle.keyspace), log_.at());
   uint64_t steps = 0;
@@ -825,7 +828,7 @@ Answer RedisExecutor::run(const Evict& command, const ApplyContext& context) {
     if (handle.item.found() &&
         rows_.eviction().may_evict(parent, handle.item.expires == Stamp::never() ? 0 : 1)) {
       keys_.remove(handle, Change::Kind::kDelete);
-      keys_.notify(redis::Event::kEvicted, "evicted", handle);
+      keys_.notify(redis::KeyspaceEventClass::kEvicted, "evicted", handle);
       ++settled.steps;
     }
   }
@@ -836,7 +839,7 @@ Answer RedisExecutor::run(const Evict& command, const ApplyContext& context) {
 }
 
 Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& context) {
-  std::optional<Eviction::TargetSize> goal = rows_.eviction().goal();
+  std::optional<EvictionState::TargetSize> goal = rows_.eviction().goal();
   if (goal.has_value() && goal->end <= context.at) {
     goal.reset();
   }
@@ -844,7 +847,7 @@ Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& 
     const uint64_t target =
         std::min(command.target, goal.has_value() ? goal->target : kNominalBytesMax);
     const uint64_t ceiling = std::max(nominal_bytes(keys_.table()), target) + kGoalSlackBytes;
-    goal = Eviction::TargetSize{
+    goal = EvictionState::TargetSize{
         .target = target,
         .ceiling = std::min(ceiling, goal.has_value() ? goal->ceiling : UINT64_MAX),
         .end = Expiration::lasting(kGoalLifetime).end(context.at, {})};
@@ -854,7 +857,7 @@ Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& 
 }
 
 uint64_t RedisExecutor::bytes_over_goal() const {
-  const std::optional<Eviction::TargetSize>& goal = rows_.eviction().goal();
+  const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
   const uint64_t bytes = nominal_bytes(keys_.table());
   if (!goal.has_value() || bytes <= goal->target || keys_.spaces().evictable_bytes() == 0) {
     return 0;
@@ -893,8 +896,8 @@ KeyspaceId RedisExecutor::choose_database(KeyspaceId parent, uint64_t random) co
   const bool is_volatile = rows_.eviction().policies().at(parent).starts_with("volatile");
   const UsageDelta used = keys_.spaces().against_quota(parent);
   uint64_t place = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
-  for (redis::Db db = 0;; ++db) {
-    const Usage usage = keys_.spaces().usage(keyspace_of(parent, db));
+  for (redis::DbIndex db = 0;; ++db) {
+    const KeyspaceUsage usage = keys_.spaces().usage(keyspace_of(parent, db));
     const uint64_t keys = is_volatile ? usage.expiring : usage.keys;
     if (place < keys) {
       return keyspace_of(parent, db);
@@ -964,7 +967,7 @@ std::string RedisExecutor::expire_fields_command(Stamp now) const {
 // to wait.
 Stamp RedisExecutor::next_due() const {
   const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due();
-  const std::optional<Eviction::TargetSize>& goal = rows_.eviction().goal();
+  const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
   if (has_work) {
     return Stamp();
   }
@@ -972,9 +975,9 @@ Stamp RedisExecutor::next_due() const {
                    goal.has_value() ? goal->end : Stamp::never()});
 }
 
-ExpiryStep RedisExecutor::due_step(Stamp now, const HeartbeatView& heard,
-                                   uint64_t sweep_items) const {
-  ExpiryStep step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
+ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heard,
+                                       uint64_t sweep_items) const {
+  ExpiryDecision step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
   AcknowledgePops release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
   if (!release.pop_ids.empty()) {
     kv::encode(Command(std::move(release)), step.command);
@@ -989,7 +992,8 @@ ExpiryStep RedisExecutor::due_step(Stamp now, const HeartbeatView& heard,
     }
     step.pause = std::min(step.pause, left);
   }
-  if (const std::optional<Eviction::TargetSize>& goal = rows_.eviction().goal(); goal.has_value()) {
+  if (const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
+      goal.has_value()) {
     if (goal->end <= now) {
       kv::encode(Command(SetEvictionTarget{SetEvictionTarget::kNoTarget}), step.command);
       return step;

@@ -7,8 +7,8 @@
 //
 // RedisStore: the interface through which Redis commands read and write one keyspace.
 //
-// The replicated state is in Keys and RedisRows. RedisExecutor only owns the Lua interpreter and
-// the buffers that its answers point into.
+// The replicated state is in KeyStore and RedisRows. RedisExecutor only owns the Lua interpreter
+// and the buffers that its answers point into.
 //
 // A redis::WorkBudget limits the work and memory of commands as follows:
 //   1. A transaction has one budget for all its commands. In a pipeline, each command has its own.
@@ -26,20 +26,21 @@
 #include <string>
 #include <vector>
 
-#include "kv/keys.h"
+#include "kv/key_store.h"
 #include "kv/undo.h"
 #include "redis/interpreter.h"
 
 namespace quorate::kv {
 
-class RedisExecutor final : private Keys::Publisher {
+class RedisExecutor final : private KeyStore::EventPublisher {
  public:
   using MakeInterpreter = std::unique_ptr<redis::Interpreter> (*)();
   struct Options {
     MakeInterpreter make_interpreter = nullptr;
     redis::WorkBudget budget = {};
   };
-  RedisExecutor(Keys& keys, ChangeLog& log, RedisRows& rows, UndoLog& undo, const Options& options)
+  RedisExecutor(KeyStore& keys, ChangeSequencer& log, RedisRows& rows, UndoLog& undo,
+                const Options& options)
       : keys_(keys),
         log_(log),
         rows_(rows),
@@ -53,7 +54,7 @@ class RedisExecutor final : private Keys::Publisher {
   // These implement the corresponding methods of State.
   [[nodiscard]] static ExecutionMode effort_of(std::string_view command);
   [[nodiscard]] redis::Outcome read(const RedisBatch& run, redis::Arguments words, Stamp now,
-                                    redis::Reply& reply, redis::LookupCounters& lookups);
+                                    redis::ReplyWriter& reply, redis::LookupCounters& lookups);
   [[nodiscard]] Answer run(const RedisBatch& command, const ApplyContext& context);
   [[nodiscard]] Answer run_query(const RedisBatch& query, Stamp now);
   void begin_speculation();
@@ -74,8 +75,8 @@ class RedisExecutor final : private Keys::Publisher {
   [[nodiscard]] bool is_eviction_due() const;
   // Chooses the next background command that the leader should propose, if any. `sweep_items`
   // limits how many elements of deleted collections one SweepDeleted command erases.
-  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard,
-                                    uint64_t sweep_items) const;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard,
+                                        uint64_t sweep_items) const;
 
   [[nodiscard]] uint64_t evicted_keys() const { return evicted_keys_; }
   [[nodiscard]] size_t memory_bytes() const {
@@ -87,18 +88,20 @@ class RedisExecutor final : private Keys::Publisher {
 
   // Executes the Redis commands in `run`. Fails if a transaction (an atomic RedisBatch) exceeds a
   // limit; the caller must then undo its changes.
-  [[nodiscard]] Result<BatchResult> perform(const RedisBatch& run, redis::Session& session);
-  void describe_wait(const redis::BlockedResult& blocked, BatchResult& ran);
+  [[nodiscard]] Result<RedisBatchResult> perform(const RedisBatch& run,
+                                                 redis::BatchContext& session);
+  void describe_wait(const redis::BlockedResult& blocked, RedisBatchResult& ran);
   [[nodiscard]] bool is_entry_full() const;
   [[nodiscard]] uint64_t decompressed_by_compares(const RedisBatch& run, Stamp now) const;
   [[nodiscard]] bool conditions_hold(const RedisBatch& run, Stamp now) const;
-  [[nodiscard]] redis::Outcome step(redis::Session& session, redis::Reply& reply);
+  [[nodiscard]] redis::Outcome step(redis::BatchContext& session, redis::ReplyWriter& reply);
   [[nodiscard]] Answer replay(const RedisBatch& effects, const ApplyContext& context);
-  void run_quietly(redis::Session& session, std::string_view commands);
+  void run_quietly(redis::BatchContext& session, std::string_view commands);
 
-  void add_unacked_pop(const RedisBatch& run, redis::Db db, std::string_view command);
+  void add_unacked_pop(const RedisBatch& run, redis::DbIndex db, std::string_view command);
   void give_back(const RedisRows::UnackedPop& unacked, const ApplyContext& context);
-  uint64_t publish(redis::Event event, std::string_view name, const KeyHandle& handle) override;
+  uint64_t publish(redis::KeyspaceEventClass event, std::string_view name,
+                   const KeyHandle& handle) override;
   [[nodiscard]] std::string expire_fields_command(Stamp now) const;
   [[nodiscard]] bool must_evict(KeyspaceId parent) const;
   // Returns by how much the table's size (nominal_bytes()) exceeds the target that a
@@ -109,8 +112,8 @@ class RedisExecutor final : private Keys::Publisher {
   [[nodiscard]] KeyspaceId choose_database(KeyspaceId parent, uint64_t random) const;
   [[nodiscard]] std::string choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const;
 
-  Keys& keys_;
-  ChangeLog& log_;
+  KeyStore& keys_;
+  ChangeSequencer& log_;
   RedisRows& rows_;
   UndoLog& undo_;
   const MakeInterpreter make_interpreter_;
@@ -140,21 +143,21 @@ class RedisStore final : public redis::Store {
   RedisStore(RedisExecutor& part, KeyspaceId parent, Stamp now, const RedisBatch* run = nullptr)
       : part_(part), keys_(part.keys_), parent_(parent), now_(now), run_(run) {}
 
-  [[nodiscard]] redis::Key find(redis::Address at, bool with_value) const override;
+  [[nodiscard]] redis::KeyEntry find(redis::DbKey at, bool with_value) const override;
   [[nodiscard]] const Table& table() const override { return keys_.table(); }
-  [[nodiscard]] std::string keys_prefix(redis::Db db) const override;
+  [[nodiscard]] std::string keys_prefix(redis::DbIndex db) const override;
   [[nodiscard]] uint32_t keyspace() const override { return parent_.value(); }
   [[nodiscard]] uint64_t revision() const override { return part_.log_.revision().value(); }
   [[nodiscard]] bool has_listeners() const override { return keys_.has_listeners(); }
-  [[nodiscard]] uint8_t frequency_of(redis::Address at) const override;
+  [[nodiscard]] uint8_t frequency_of(redis::DbKey at) const override;
 
-  [[nodiscard]] Status put(redis::Address at, const redis::Key& key) override;
-  void remove(redis::Address at, bool keeps_rows) override;
-  void expire(redis::Address at, Stamp expires) override;
+  [[nodiscard]] Status put(redis::DbKey at, const redis::KeyEntry& key) override;
+  void remove(redis::DbKey at, bool keeps_rows) override;
+  void expire(redis::DbKey at, Stamp expires) override;
   void put_row(const Table::LookupHint& place, std::string_view value) override;
   void erase_row(const Table::LookupHint& place) override;
   void emit(std::string_view channel, std::string_view message, bool is_sharded) override;
-  void add_unacked_pop(redis::Db db, std::string_view command) override;
+  void add_unacked_pop(redis::DbIndex db, std::string_view command) override;
   void begin() override;
   [[nodiscard]] Status commit() override;
   void undo() override;
@@ -165,8 +168,8 @@ class RedisStore final : public redis::Store {
 
  private:
   // A KeyHandle that owns its name, so that the name stays valid when the table changes.
-  struct OwnKeyHandle : KeyHandle {
-    OwnKeyHandle(RedisStore& store, redis::Address at);
+  struct OwningKeyHandle : KeyHandle {
+    OwningKeyHandle(RedisStore& store, redis::DbKey at);
   };
 
   [[nodiscard]] bool has_quota() const {
@@ -180,7 +183,7 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] uint64_t table_memory_bytes() const;
 
   RedisExecutor& part_;
-  Keys& keys_;
+  KeyStore& keys_;
   const KeyspaceId parent_;
   const Stamp now_;
   const RedisBatch* const run_;
@@ -193,7 +196,8 @@ class RedisStore final : public redis::Store {
   uint64_t nominal_bytes_before_ = 0;
   uint64_t table_memory_bytes_before_ = 0;
   uint64_t journal_bytes_before_ = 0;
-  uint64_t written_bytes_ = 0;   // the size of written rows and messages, which Keys does not count
+  uint64_t written_bytes_ =
+      0;  // the size of written rows and messages, which KeyStore does not count
   uint64_t collected_work_ = 0;  // work() at the last collect_cost()
 };
 

@@ -23,7 +23,7 @@ class KvRedisPart : public KvParts {
     const std::string commands = encoded_words(words);
     run.keyspace = kShop;
     run.commands = commands;
-    return std::string(std::get<BatchResult>(part.run(run, next())).replies);
+    return std::string(std::get<RedisBatchResult>(part.run(run, next())).replies);
   }
   // Runs the command that the leader would propose.
   template <class V>
@@ -42,10 +42,10 @@ class KvRedisPart : public KvParts {
 TEST_F(KvRedisPart, a_read_only_pipeline_stops_at_the_first_write) {
   set("a", "1");
   const std::string commands = encoded_words({"GET", "a"}) + encoded_words({"DEL", "a"});
-  const auto ran =
-      std::get<BatchResult>(part.run_query({.keyspace = kShop, .commands = commands}, context.at));
+  const auto ran = std::get<RedisBatchResult>(
+      part.run_query({.keyspace = kShop, .commands = commands}, context.at));
   EXPECT_EQ(ran.replies, "$1\r\n1\r\n");
-  EXPECT_EQ(ran.end, BatchResult::Outcome::kWrites);
+  EXPECT_EQ(ran.end, RedisBatchResult::Outcome::kWrites);
   EXPECT_EQ(value_of("a"), "1");
 }
 
@@ -61,7 +61,7 @@ TEST_F(KvRedisPart, a_popped_element_is_put_back_unless_the_pop_is_acknowledged)
 
 TEST_F(KvRedisPart, the_leader_evicts_down_to_the_quota) {
   const std::string setting = redis::meta_rows_prefix(kShop.value()) +
-                              static_cast<char>(redis::MetaRows::kSettings) +
+                              static_cast<char>(redis::MetaRowKind::kSettings) +
                               std::string(redis::kPolicySetting);
   rows.put(table.locate(setting), "allkeys-random");
   spaces.put(kShop, {.keys_max = 2});

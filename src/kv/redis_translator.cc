@@ -36,14 +36,14 @@ class CommandBuilder {
     }
     return *this;
   }
-  CommandBuilder& condition(const Condition& condition) {
+  CommandBuilder& condition(const WriteCondition& condition) {
     switch (condition.kind) {
-      case Condition::Kind::kNone: break;
-      case Condition::Kind::kAbsent: return word("nx");
-      case Condition::Kind::kPresent: return word("xx");
-      case Condition::Kind::kVersion: return word("ifversion").number(condition.number);
-      case Condition::Kind::kModified: return word("ifrevision").number(condition.number);
-      case Condition::Kind::kValue: return word("ifvalue").word(condition.value);
+      case WriteCondition::Kind::kNone: break;
+      case WriteCondition::Kind::kAbsent: return word("nx");
+      case WriteCondition::Kind::kPresent: return word("xx");
+      case WriteCondition::Kind::kVersion: return word("ifversion").number(condition.number);
+      case WriteCondition::Kind::kModified: return word("ifrevision").number(condition.number);
+      case WriteCondition::Kind::kValue: return word("ifvalue").word(condition.value);
     }
     return *this;
   }
@@ -95,9 +95,9 @@ void append_row(const SetRange& op, std::string& out) {
 
 // Reads the values of a RESP2 map one after the other, and skips their names. A missing value is
 // returned as zero or empty.
-class MapReader {
+class RespMapReader {
  public:
-  explicit MapReader(std::string_view reply) : rest_(reply) { (void)next_part(); }
+  explicit RespMapReader(std::string_view reply) : rest_(reply) { (void)next_part(); }
 
   int64_t integer() { return next_value().number; }
   uint64_t count() { return static_cast<uint64_t>(integer()); }
@@ -135,7 +135,7 @@ class MapReader {
 
 // ---- from a request to a RedisBatch -------------------------------------------------------------
 
-RedisTranslator::RedisTranslator(const Request& request) {
+RedisTranslator::RedisTranslator(const TranslatedRequest& request) {
   std::visit(
       [this](const auto& verb) {
         run_.keyspace = parent_keyspace(verb.keyspace);
@@ -145,7 +145,7 @@ RedisTranslator::RedisTranslator(const Request& request) {
       request);
   // A request on several keys becomes several Redis commands, so it needs a transaction. A request
   // on one key is already atomic, and a transaction would add a confusing "rollback" to its errors.
-  if (decoder_.shape_ != Decoder::RequestShape::kOneKey) {
+  if (decoder_.shape_ != ReplyDecoder::RequestShape::kOneKey) {
     run_.kind = RedisBatch::Kind::kAtomic;
   }
   run_.commands = then_;
@@ -155,7 +155,7 @@ RedisTranslator::RedisTranslator(const Request& request) {
 void RedisTranslator::add(const Txn::Op& op) { decoder_.then_.push_back(append(op, then_)); }
 
 void RedisTranslator::add(const Txn& txn) {
-  decoder_.shape_ = Decoder::RequestShape::kTxn;
+  decoder_.shape_ = ReplyDecoder::RequestShape::kTxn;
   run_.compares = txn.compares;
   for (const Txn::Op& op : txn.then) {
     add(op);
@@ -168,33 +168,34 @@ void RedisTranslator::add(const Txn& txn) {
 // Generates one Redis command per key, not a single command for all keys. The state machine limits
 // how much work a request may do, and can check that limit only between commands.
 void RedisTranslator::add(const DeleteMany& request) {
-  decoder_.shape_ = Decoder::RequestShape::kDeleteMany;
+  decoder_.shape_ = ReplyDecoder::RequestShape::kDeleteMany;
   for (const std::string_view key : request.keys) {
     redis::append_command(std::array<std::string_view, 2>{"del", key}, then_);
   }
 }
 
 void RedisTranslator::add(const TouchMany& request) {
-  decoder_.shape_ = Decoder::RequestShape::kTouchMany;
+  decoder_.shape_ = ReplyDecoder::RequestShape::kTouchMany;
   for (const std::string_view key : request.keys) {
     append_row(Touch{.key = key, .lifetime = request.lifetime}, then_);
   }
 }
 
-RedisTranslator::Decoder::Kind RedisTranslator::append(const Txn::Op& op, std::string& commands) {
+RedisTranslator::ReplyDecoder::ResultKind RedisTranslator::append(const Txn::Op& op,
+                                                                  std::string& commands) {
   const auto append_one = [&commands]<class V>(const V& verb) {
     append_row(verb, commands);
     using T = typename V::Answer;
     if constexpr (std::is_same_v<T, GetResult>) {
-      return Decoder::Kind::kFound;
+      return ReplyDecoder::ResultKind::kFound;
     } else if constexpr (std::is_same_v<T, PutResult>) {
-      return Decoder::Kind::kWritten;
+      return ReplyDecoder::ResultKind::kWritten;
     } else if constexpr (std::is_same_v<T, DeleteResult>) {
-      return Decoder::Kind::kRemoved;
+      return ReplyDecoder::ResultKind::kRemoved;
     } else if constexpr (std::is_same_v<T, TouchResult>) {
-      return Decoder::Kind::kTouched;
+      return ReplyDecoder::ResultKind::kTouched;
     } else {
-      return Decoder::Kind::kCounted;
+      return ReplyDecoder::ResultKind::kCounted;
     }
   };
   return std::visit(append_one, op);
@@ -202,7 +203,7 @@ RedisTranslator::Decoder::Kind RedisTranslator::append(const Txn::Op& op, std::s
 
 // ---- from replies to an answer ------------------------------------------------------------------
 
-RequestAnswer RedisTranslator::Decoder::decode(const BatchResult& ran) const {
+TranslatedResult RedisTranslator::ReplyDecoder::decode(const RedisBatchResult& ran) const {
   std::vector<std::string_view> replies;
   std::string_view rest = ran.replies;
   for (const uint64_t size : ran.sizes) {
@@ -216,7 +217,7 @@ RequestAnswer RedisTranslator::Decoder::decode(const BatchResult& ran) const {
   if (shape_ == RequestShape::kTouchMany) {
     TouchResult sum;
     for (const std::string_view reply : replies) {
-      const OpAnswer answer = decode_reply(Kind::kTouched, reply);
+      const TxnOpResult answer = decode_reply(ResultKind::kTouched, reply);
       if (const auto* const touched =
               std::get_if<TouchResult>(&answer)) {  // else the key is missing
         sum = {sum.count + touched->count, touched->expires};
@@ -224,7 +225,7 @@ RequestAnswer RedisTranslator::Decoder::decode(const BatchResult& ran) const {
     }
     return sum;
   }
-  const std::vector<Kind>& kinds = ran.held ? then_ : otherwise_;
+  const std::vector<ResultKind>& kinds = ran.held ? then_ : otherwise_;
   if (replies.size() != kinds.size()) {
     return Status(Code::kCorrupted, "the number of replies differs from the number of commands");
   }
@@ -235,25 +236,27 @@ RequestAnswer RedisTranslator::Decoder::decode(const BatchResult& ran) const {
   if (shape_ == RequestShape::kTxn) {
     return done;
   }
-  return std::visit([](const auto& answer) { return RequestAnswer(answer); }, done.answers.front());
+  return std::visit([](const auto& answer) { return TranslatedResult(answer); },
+                    done.answers.front());
 }
 
 // Each call on `map` consumes the next value of the reply. Several calls in one braced list are
 // safe, because C++ evaluates them from left to right.
-OpAnswer RedisTranslator::Decoder::decode_reply(Kind kind, std::string_view reply) {
+TxnOpResult RedisTranslator::ReplyDecoder::decode_reply(ResultKind kind, std::string_view reply) {
   if (reply.starts_with('-')) {
     return redis::parse_error(reply.substr(1, reply.find('\r') - 1));
   }
-  MapReader map(reply);
+  RespMapReader map(reply);
   switch (kind) {
-    case Kind::kFound: return GetResult{map.item()};
-    case Kind::kWritten: {
+    case ResultKind::kFound: return GetResult{map.item()};
+    case ResultKind::kWritten: {
       const uint64_t version = map.count();
       return PutResult{map.revision(), version, map.count(), map.nested_item()};
     }
-    case Kind::kRemoved: return DeleteResult{map.count(), map.revision(), false, map.nested_item()};
-    case Kind::kTouched: return TouchResult{map.count(), map.stamp()};
-    case Kind::kCounted: break;
+    case ResultKind::kRemoved:
+      return DeleteResult{map.count(), map.revision(), false, map.nested_item()};
+    case ResultKind::kTouched: return TouchResult{map.count(), map.stamp()};
+    case ResultKind::kCounted: break;
   }
   const int64_t value = map.integer();
   const uint64_t version = map.count();

@@ -21,46 +21,46 @@ namespace quorate::kv {
 class RedisTranslator {
  public:
   // Converts the replies of the Redis commands to the typed answer of the original request. A
-  // Decoder has no pointers into the request, so the caller can copy it and use it after the
+  // ReplyDecoder has no pointers into the request, so the caller can copy it and use it after the
   // request is gone.
-  class Decoder {
+  class ReplyDecoder {
    public:
     // The result points into `ran`.
-    [[nodiscard]] RequestAnswer decode(const BatchResult& ran) const;
+    [[nodiscard]] TranslatedResult decode(const RedisBatchResult& ran) const;
 
    private:
     friend class RedisTranslator;
     enum class RequestShape : uint8_t { kOneKey, kDeleteMany, kTouchMany, kTxn };
     // The answer type of an operation.
-    enum class Kind : uint8_t { kFound, kWritten, kRemoved, kTouched, kCounted };
+    enum class ResultKind : uint8_t { kFound, kWritten, kRemoved, kTouched, kCounted };
 
-    [[nodiscard]] static OpAnswer decode_reply(Kind kind, std::string_view reply);
+    [[nodiscard]] static TxnOpResult decode_reply(ResultKind kind, std::string_view reply);
 
     RequestShape shape_ = RequestShape::kOneKey;
-    std::vector<Kind> then_;
-    std::vector<Kind> otherwise_;
+    std::vector<ResultKind> then_;
+    std::vector<ResultKind> otherwise_;
   };
 
   // REQUIRES: the request passed check(), and the bytes that it points to outlive this object.
-  explicit RedisTranslator(const Request& request);
+  explicit RedisTranslator(const TranslatedRequest& request);
   RedisTranslator(const RedisTranslator&) = delete;
   RedisTranslator& operator=(const RedisTranslator&) = delete;
 
   // Returns the batch of Redis commands for the request. It is valid only while this object lives.
   [[nodiscard]] const RedisBatch& run() const { return run_; }
-  [[nodiscard]] const Decoder& decoder() const { return decoder_; }
+  [[nodiscard]] const ReplyDecoder& decoder() const { return decoder_; }
 
  private:
   void add(const Txn& txn);
   void add(const DeleteMany& request);
   void add(const TouchMany& request);
   void add(const Txn::Op& op);
-  [[nodiscard]] static Decoder::Kind append(const Txn::Op& op, std::string& commands);
+  [[nodiscard]] static ReplyDecoder::ResultKind append(const Txn::Op& op, std::string& commands);
 
   std::string then_;
   std::string otherwise_;
   RedisBatch run_;
-  Decoder decoder_;
+  ReplyDecoder decoder_;
 };
 
 }  // namespace quorate::kv

@@ -23,7 +23,7 @@ inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId
 // A batch of Redis commands, sent to a group as one command or query: a single command, a MULTI
 // transaction, or part of a client's pipeline. No other client's command runs in between.
 struct RedisBatch {
-  using Answer = BatchResult;
+  using Answer = RedisBatchResult;
   enum class Kind : uint8_t {
     // Independent commands. The group always runs the first command. It may stop before any later
     // command if the replies have grown too large or the batch has done too much work.
@@ -41,7 +41,7 @@ struct RedisBatch {
     kToDrain = 2,  // only if its first write is allowed while memory is short; see redis::Store
   };
   struct WatchedKey {
-    redis::Db db = 0;
+    redis::DbIndex db = 0;
     std::string_view key = {};
     Revision modified = {};  // the revision of the key's last change; 0 if it was missing
     uint64_t ends = 0;       // the key's expiry time, as in Item::ends()
@@ -61,11 +61,11 @@ struct RedisBatch {
   bool is_speculative = false;
   Kind kind = Kind::kPipeline;
   KeyspaceId keyspace = {};
-  redis::Db db = 0;
+  redis::DbIndex db = 0;
   bool is_resp3 = false;
   uint64_t seed = 0;               // for reads with random results
   std::string_view commands = {};  // see redis::append_command()
-  redis::Access access = {};
+  redis::ClientAccess access = {};
   GrowthPolicy growth = GrowthPolicy::kAny;
   // The client's address and user name, which the leader reports if a script runs for long. The
   // leader also shares its time among the users. They are only sent if `is_speculative` is true.
@@ -89,9 +89,10 @@ struct RedisBatch {
   Stamp at = {};
   std::string_view answer = {};
   // The format level (the version of the command set) at which all replicas must run the commands;
-  // see redis::Session::level. For a client's commands, the node uses the cluster's active level.
+  // see redis::BatchContext::level. For a client's commands, the node uses the cluster's active
+  // level.
   uint8_t level = state::kFirstLevel;
-  bool is_clock_skewed = false;  // set by Api::run(); see redis::Session::is_clock_skewed
+  bool is_clock_skewed = false;  // set by Api::run(); see redis::BatchContext::is_clock_skewed
 
   [[nodiscard]] FieldError error() const;
   // Checks that this release supports the format level `level`, and that all commands exist at that
@@ -205,7 +206,7 @@ struct SetEvictionTarget {
 };
 
 // When a RedisBatch is sent as a query, it cannot write. Execution stops before the first Redis
-// command that needs to write, and the answer reports that in BatchResult::end.
+// command that needs to write, and the answer reports that in RedisBatchResult::end.
 using Query = std::variant<Get, GetMany, Scan, Changes, Stats, Find, Indexes, RedisBatch,
                            ReadChangeFeed, RenewSubscriptions>;
 

@@ -119,9 +119,9 @@ void RequestBuilder::read_field(const Field& field, Expiration& lifetime) {
   }
 }
 
-void RequestBuilder::read_field(const Field& field, Condition& condition) {
-  using Kind = Condition::Kind;
-  const auto set = [&](const Condition& given) {
+void RequestBuilder::read_field(const Field& field, WriteCondition& condition) {
+  using Kind = WriteCondition::Kind;
+  const auto set = [&](const WriteCondition& given) {
     refuse_if(condition.kind != Kind::kNone, "give one condition only");
     condition = given;
   };
@@ -171,10 +171,10 @@ void RequestBuilder::complete(Scan& query) {
 }
 
 void RequestBuilder::complete(Find& query) {
-  ValueRange values;
-  FieldInput input(source_);
-  ValueRange::fields(values, input);
-  const Result<FindBounds> bounds = bounds_of(values);
+  IndexValueRange values;
+  RequestFieldReader input(source_);
+  IndexValueRange::fields(values, input);
+  const Result<IndexScanRange> bounds = bounds_of(values);
   source_.note(bounds.status());
   if (bounds.ok()) {
     query.begin = texts_.emplace_front(bounds->begin);

@@ -5,14 +5,14 @@
 // Each such struct (a "verb") lists its members in fields(). RequestBuilder fills each member from
 // the parameter of the same name, except for the members below:
 //
-//   member        parameters that set it
-//   Expiration    "ttl"; some requests also accept "keep_ttl", "persist" or "expires_at_ms"
-//   Condition     one of "if_absent", "if_present", "if_version", "if_modified", "if_value"
-//   Range         "prefix", or "start" and "end"; also "resume" in Scan, and "all" in DeleteRange
-//   with_values   "keys_only", which has the opposite meaning
-//   keyspace      none: the caller resolves the keyspace's name, and passes its id
+//   member          parameters that set it
+//   Expiration      "ttl"; some requests also accept "keep_ttl", "persist" or "expires_at_ms"
+//   WriteCondition  one of "if_absent", "if_present", "if_version", "if_modified", "if_value"
+//   Range           "prefix", or "start" and "end"; also "resume" in Scan, and "all" in DeleteRange
+//   with_values     "keys_only", which has the opposite meaning
+//   keyspace        none: the caller resolves the keyspace's name, and passes its id
 //
-// The other services use FieldInput (verb/form.h) for this purpose.
+// The other services use RequestFieldReader (verb/form.h) for this purpose.
 #pragma once
 
 #include <cstdint>
@@ -59,7 +59,7 @@ class RequestBuilder {
   void read_field(const Field& field, Duration& duration);
   void read_field(const Field& field, Touch::TtlCondition& when);
   void read_field(const Field& field, Expiration& lifetime);
-  void read_field(const Field& field, Condition& condition);
+  void read_field(const Field& field, WriteCondition& condition);
   void read_field(const Field& field, Range& range);
   void read_field(Field field, std::vector<std::string_view>& keys);
   void read_field(Field field, std::vector<PutMany::Item>& items);
@@ -105,7 +105,7 @@ inline constexpr VerbInfo kInfoOf = {
           StringArena texts;
           (void)RequestBuilder(source, {}, texts).read<V>();
         },
-    .show = [](FieldSink& sink) { Printable(ResponseOf<V>()).print(sink); }};
+    .show = [](FieldSink& sink) { AnyAnswerRef(ResponseOf<V>()).print(sink); }};
 
 // True if the HTTP route of this request takes its fields as a JSON body. A request on one key
 // instead has the key in its path, the value as its body, and other fields in the query string.

@@ -68,11 +68,11 @@ struct PutResponse {
   }
 };
 
-struct SizeResponse {
+struct ValueSizeResponse {
   uint64_t version = 0;
   uint64_t bytes = 0;
   Revision revision = {};
-  [[nodiscard]] static SizeResponse of(const PutResult& written, const ResponseOptions&) {
+  [[nodiscard]] static ValueSizeResponse of(const PutResult& written, const ResponseOptions&) {
     return {written.version, written.value_bytes, written.revision};
   }
   static void fields(auto& self, auto& io) {
@@ -104,10 +104,10 @@ struct CountResponse {
   static void fields(auto& self, auto& io) { io("count", self.count); }
 };
 
-struct RangeResponse {
+struct DeleteRangeResponse {
   uint64_t count = 0;
   bool more = false;
-  [[nodiscard]] static RangeResponse of(const DeleteResult& removed, const ResponseOptions&) {
+  [[nodiscard]] static DeleteRangeResponse of(const DeleteResult& removed, const ResponseOptions&) {
     return {removed.count, removed.more};
   }
   static void fields(auto& self, auto& io) {

@@ -39,13 +39,13 @@ std::string unacked_pop_key(std::string_view pop_id) {
   return kUnackedPopPrefix + std::string(pop_id.substr(0, kConnectionBytes));
 }
 
-bool is_meta_row(std::string_view key, redis::MetaRows meta_rows) {
+bool is_meta_row(std::string_view key, redis::MetaRowKind meta_rows) {
   return key.size() > kMetaKindAt && key[0] == redis::kRowMark && key[1] == 0 &&
          key[kMetaKindAt] == static_cast<char>(meta_rows);
 }
 
 bool is_subscription(std::string_view table_key) {
-  return is_meta_row(table_key, redis::MetaRows::kSubscriptions);
+  return is_meta_row(table_key, redis::MetaRowKind::kSubscriptions);
 }
 
 }  // namespace
@@ -72,7 +72,7 @@ bool RedisRows::derive(std::string_view key, std::string_view record, int64_t si
   if (key.front() != redis::kRowMark) {
     if (key == kEvictionGoal) {
       Reader reader(record);
-      const Eviction::TargetSize goal{reader.varint(), reader.varint(), reader.stamp()};
+      const EvictionState::TargetSize goal{reader.varint(), reader.varint(), reader.stamp()};
       eviction_.set_goal(sign > 0 ? std::optional(goal) : std::nullopt);
       return reader.done();
     }
@@ -100,7 +100,7 @@ bool RedisRows::derive(std::string_view key, std::string_view record, int64_t si
         listeners_.erase(listener);
       }
     }
-  } else if (is_meta_row(key, redis::MetaRows::kSettings) &&
+  } else if (is_meta_row(key, redis::MetaRowKind::kSettings) &&
              key.substr(kMetaKindAt + 1) == redis::kPolicySetting && record != "noeviction") {
     const KeyspaceId keyspace(
         static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
@@ -251,7 +251,7 @@ void RedisRows::check_invariants() const {
 
 // ---- eviction -----------------------------------------------------------------------------------
 
-void RedisRows::store_goal(const std::optional<Eviction::TargetSize>& goal) {
+void RedisRows::store_goal(const std::optional<EvictionState::TargetSize>& goal) {
   if (goal.has_value()) {
     std::string record;
     Writer writer(record);
@@ -264,7 +264,7 @@ void RedisRows::store_goal(const std::optional<Eviction::TargetSize>& goal) {
   }
 }
 
-void Eviction::add_policy(KeyspaceId keyspace, std::string_view policy) {
+void EvictionState::add_policy(KeyspaceId keyspace, std::string_view policy) {
   policies_.emplace(keyspace, policy);
   used_at_.resize(kUseSlots);
   if (policy.ends_with("lfu")) {
@@ -272,7 +272,7 @@ void Eviction::add_policy(KeyspaceId keyspace, std::string_view policy) {
   }
 }
 
-void Eviction::record_use(size_t slot, Stamp now) const {
+void EvictionState::record_use(size_t slot, Stamp now) const {
   if (!counts_.empty()) {
     uint8_t count = decayed_count(slot, now);
     if (count < kCountOfNewKey) {
@@ -286,7 +286,7 @@ void Eviction::record_use(size_t slot, Stamp now) const {
   used_at_[slot] = tick_of(now);
 }
 
-uint8_t Eviction::decayed_count(size_t slot, Stamp now) const {
+uint8_t EvictionState::decayed_count(size_t slot, Stamp now) const {
   if (counts_.empty()) {
     return 0;
   }
@@ -298,15 +298,15 @@ uint8_t Eviction::decayed_count(size_t slot, Stamp now) const {
   return static_cast<uint8_t>(counts_[slot] - std::min<uint32_t>(counts_[slot], minutes));
 }
 
-bool Eviction::may_evict(KeyspaceId keyspace, int64_t expiring) const {
+bool EvictionState::may_evict(KeyspaceId keyspace, int64_t expiring) const {
   const auto policy = policies_.find(keyspace);
   return policy != policies_.end() && (policy->second.starts_with("allkeys") || expiring > 0);
 }
 
-size_t Eviction::slot_of(std::string_view table_key) const {
+size_t EvictionState::slot_of(std::string_view table_key) const {
   return hash64(table_key) % used_at_.size();
 }
 
-void Eviction::remove_policy(KeyspaceId keyspace) { policies_.erase(keyspace); }
+void EvictionState::remove_policy(KeyspaceId keyspace) { policies_.erase(keyspace); }
 
 }  // namespace quorate::kv

@@ -3,11 +3,11 @@
 // elements of collections ("rows"), the scripts, settings and subscriptions of keyspaces ("meta
 // rows", see redis/store.h), and notes of pending background work ("chores").
 //
-// Eviction: holds the eviction policies of keyspaces, the target size of the table during eviction,
-// and the approximate access times and frequencies of keys.
+// EvictionState: holds the eviction policies of keyspaces, the target size of the table during
+// eviction, and the approximate access times and frequencies of keys.
 //
 // There are three kinds of chores:
-//   Evict keys down to a target size (Eviction::TargetSize).
+//   Evict keys down to a target size (EvictionState::TargetSize).
 //     name:  'e'
 //     value: target varint, ceiling varint, end stamp
 //   Erase "garbage": leftover rows, such as those of a deleted collection.
@@ -32,14 +32,14 @@
 #include <string_view>
 #include <vector>
 
-#include "kv/change_log.h"
+#include "kv/change_sequencer.h"
 #include "kv/record.h"
 #include "state/deadline_queue.h"
 #include "state/table.h"
 
 namespace quorate::kv {
 
-class Eviction {
+class EvictionState {
  public:
   // The size to which eviction must shrink the table. A node that exceeds its memory limit requests
   // this size with a SetEvictionTarget command. The goal expires at `end`. Sizes are counted as in
@@ -108,16 +108,16 @@ class RedisRows {
   struct UnackedPop {
     Stamp end;
     KeyspaceId keyspace;
-    redis::Db db = 0;
+    redis::DbIndex db = 0;
     std::string_view pop_id;
     std::string_view command;
   };
-  struct Listener {
+  struct SubscribedNode {
     std::set<std::string, std::less<>> rows;  // the table keys of its subscriptions
     Stamp subscribed_at;                      // a new subscription counts as a heartbeat
   };
 
-  RedisRows(Table& table, const ChangeLog& log) : table_(table), log_(log) {}
+  RedisRows(Table& table, const ChangeSequencer& log) : table_(table), log_(log) {}
 
   void put(const Table::LookupHint& place, std::string_view record);
   void erase(const Table::LookupHint& place);
@@ -140,7 +140,7 @@ class RedisRows {
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);
   // Stores the size to which key eviction must shrink the table. An empty `goal` erases the stored
   // size.
-  void store_goal(const std::optional<Eviction::TargetSize>& goal);
+  void store_goal(const std::optional<EvictionState::TargetSize>& goal);
   // Keeps the in-memory indexes and counters in sync with the table when a record is added (`sign`
   // is 1) or removed (-1). Returns false if the record is malformed.
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
@@ -151,9 +151,9 @@ class RedisRows {
   // The ids of up to kExpireItemsMax blocking pops that were not acknowledged in time, and whose
   // elements must therefore be put back.
   [[nodiscard]] std::vector<std::string_view> expired_pop_ids(Stamp now) const;
-  [[nodiscard]] const std::map<uint64_t, Listener>& listeners() const { return listeners_; }
+  [[nodiscard]] const std::map<uint64_t, SubscribedNode>& listeners() const { return listeners_; }
   [[nodiscard]] uint64_t subscriptions_of(uint64_t listener) const;
-  [[nodiscard]] const Eviction& eviction() const { return eviction_; }
+  [[nodiscard]] const EvictionState& eviction() const { return eviction_; }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const {
     return unacked_pops_.memory_bytes() + eviction_.memory_bytes();
@@ -168,10 +168,10 @@ class RedisRows {
   [[nodiscard]] bool erase_rows(std::string_view prefix, uint64_t& left);
 
   Table& table_;
-  const ChangeLog& log_;
+  const ChangeSequencer& log_;
   uint64_t garbage_ = 0;
-  std::map<uint64_t, Listener> listeners_;
-  Eviction eviction_;
+  std::map<uint64_t, SubscribedNode> listeners_;
+  EvictionState eviction_;
   DeadlineQueue unacked_pops_;
 };
 

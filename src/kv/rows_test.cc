@@ -20,12 +20,12 @@ class KvRows : public ::testing::Test {
       put(redis::rows_prefix(id) + std::to_string(row));
     }
   }
-  static std::string meta_row_key(redis::MetaRows meta_rows, std::string_view name) {
+  static std::string meta_row_key(redis::MetaRowKind meta_rows, std::string_view name) {
     return redis::meta_rows_prefix(7) + static_cast<char>(meta_rows) + std::string(name);
   }
 
   Table table;
-  ChangeLog log;
+  ChangeSequencer log;
   RedisRows rows{table, log};
 };
 
@@ -61,7 +61,7 @@ TEST_F(KvRows, only_the_last_pop_of_a_connection_stays_unacknowledged) {
 }
 
 TEST_F(KvRows, a_subscriber_is_tracked_until_it_unsubscribes) {
-  const std::string key = meta_row_key(redis::MetaRows::kSubscriptions, "cnews12345678");
+  const std::string key = meta_row_key(redis::MetaRowKind::kSubscriptions, "cnews12345678");
   const uint64_t listener = redis::listener_of(key);
   log.begin_command(Stamp::from_micros(5));
   put(key);
@@ -72,8 +72,8 @@ TEST_F(KvRows, a_subscriber_is_tracked_until_it_unsubscribes) {
 }
 
 TEST_F(KvRows, eviction_follows_the_stored_policy_setting) {
-  const std::string key = meta_row_key(redis::MetaRows::kSettings, redis::kPolicySetting);
-  const Eviction& eviction = rows.eviction();
+  const std::string key = meta_row_key(redis::MetaRowKind::kSettings, redis::kPolicySetting);
+  const EvictionState& eviction = rows.eviction();
   put(key, "volatile-lru");
   EXPECT_FALSE(eviction.may_evict(KeyspaceId(7), 0));
   EXPECT_TRUE(eviction.may_evict(KeyspaceId(7), 1));

@@ -127,7 +127,7 @@ Answer State::query(const Query& query, Stamp now) const {
 // ---- Redis --------------------------------------------------------------------------------------
 
 redis::Outcome State::read(const RedisBatch& run, redis::Arguments words, Stamp now,
-                           redis::Reply& reply, redis::LookupCounters& lookups) const {
+                           redis::ReplyWriter& reply, redis::LookupCounters& lookups) const {
   return redis_->read(run, words, now, reply, lookups);
 }
 
@@ -178,10 +178,10 @@ Stamp State::next_due() const {
 //
 //   - Eviction may delay expiry by up to kExpiryDelayMax.
 //   - Half of the calls try other work first. The microseconds of `now` serve as the coin flip.
-ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
   constexpr Duration kExpiryDelayMax = Duration::millis(50);
   const Stamp expiry = keys_.next_expiry();
-  ExpiryStep step;
+  ExpiryDecision step;
   const int64_t turn = now.micros() % 8;
   if (turn == 7 && rows_.has_garbage()) {
     kv::encode(kv::Command(SweepDeleted{cleanup_items_}), step.command);

@@ -6,12 +6,12 @@
 // dispatches each command or query to one of them. A component only depends on those listed below
 // it:
 //
-//   KeyCommands  KeyspaceCommands  KeyQueries  RedisExecutor  execute commands and queries
-//   UndoLog                                                   rolls changes back
-//   Keys                                                      changes and expires keys
-//   KeyspaceTable  SecondaryIndexes                           sizes and quotas; indexes
-//   RedisRows                                                 collection elements, subscriptions
-//   Table  ChangeLog                                          records; revision and history
+//   KeyCommandExecutor  KeyspaceExecutor  KeyQueryExecutor  RedisExecutor
+//   UndoLog                           rolls changes back
+//   KeyStore                          changes and expires keys
+//   KeyspaceTable  SecondaryIndexes   sizes and quotas; indexes
+//   RedisRows                         collection elements, subscriptions
+//   Table  ChangeSequencer            records; revision and history
 //
 // Invariants:
 //   1. A write never takes a keyspace over its quota, unless the keyspace has an eviction policy.
@@ -33,21 +33,21 @@
 #include "base/status.h"
 #include "kv/answers.h"
 #include "kv/commands.h"
-#include "kv/key_commands.h"
-#include "kv/key_queries.h"
-#include "kv/keys.h"
-#include "kv/keyspace_commands.h"
+#include "kv/key_command_executor.h"
+#include "kv/key_query_executor.h"
+#include "kv/key_store.h"
+#include "kv/keyspace_executor.h"
 #include "kv/undo.h"
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"
-#include "verb/machine_verbs.h"
+#include "verb/verb_machine_base.h"
 
 namespace quorate::kv {
 
 class RedisExecutor;
 
-class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
+class State : public VerbMachineBase<Command, Query, Answer>, private Table::RestoreObserver {
  public:
   struct Options {
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
@@ -100,23 +100,24 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Runs one Redis command as a read, using the keyspace and rights in `run`. If the outcome is
   // kDone, the command's keyspace hits and misses are added to `lookups`.
   [[nodiscard]] redis::Outcome read(const RedisBatch& run, redis::Arguments words, Stamp now,
-                                    redis::Reply& reply, redis::LookupCounters& lookups) const;
+                                    redis::ReplyWriter& reply,
+                                    redis::LookupCounters& lookups) const;
 
   [[nodiscard]] Revision revision() const { return log_.revision(); }
   [[nodiscard]] const Table& table() const { return table_; }
   [[nodiscard]] const ChangeHistory& history() const { return log_.history(); }
   [[nodiscard]] const ChangeHistory& messages() const { return log_.messages(); }
   // The usage of one keyspace, as in the answer to Stats but without the group's revisions.
-  [[nodiscard]] Usage usage(KeyspaceId keyspace) const { return spaces_.usage(keyspace); }
+  [[nodiscard]] KeyspaceUsage usage(KeyspaceId keyspace) const { return spaces_.usage(keyspace); }
   // The number of keys and bytes in all keyspaces.
-  [[nodiscard]] Usage usage() const { return spaces_.usage(); }
+  [[nodiscard]] KeyspaceUsage usage() const { return spaces_.usage(); }
   // True if the keyspace was dropped and its last key is gone.
   [[nodiscard]] bool is_removed(KeyspaceId keyspace) const { return queries_.is_removed(keyspace); }
 
   // Returns the time at which background work is next due. It is capped at the year 2262, so that
   // the time until then fits into a Duration.
   [[nodiscard]] Stamp next_due() const;
-  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
   // A node process keeps its Pub/Sub subscriptions alive with heartbeats, like a lease. If `query`
   // is such a heartbeat, appends the name of that lease (its "subject": the id of the process) to
@@ -172,15 +173,15 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   }
 
   Table table_;
-  ChangeLog log_;
+  ChangeSequencer log_;
   RedisRows rows_{table_, log_};
   KeyspaceTable spaces_{table_, rows_.eviction()};
   SecondaryIndexes indexes_{table_};
-  Keys keys_{table_, log_, rows_, spaces_, indexes_};
+  KeyStore keys_{table_, log_, rows_, spaces_, indexes_};
   UndoLog undo_{table_, log_, keys_};
-  KeyCommands key_commands_{keys_};
-  KeyspaceCommands keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
-  KeyQueries queries_{keys_};
+  KeyCommandExecutor key_commands_{keys_};
+  KeyspaceExecutor keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
+  KeyQueryExecutor queries_{keys_};
   std::unique_ptr<RedisExecutor> redis_;
   // work() counts the table lookups and cursor steps that block the event loop. This is the number
   // that it leaves out, because they were made by commands that can yield to the loop.

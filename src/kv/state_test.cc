@@ -22,9 +22,9 @@ namespace quorate::kv {
 namespace {
 
 using testing::Line;
-using testing::ScriptError;
+using testing::TranscriptError;
 
-class KvScript final : public testing::Script {
+class KvScript final : public testing::TranscriptInterpreter {
  public:
   KvScript() : machine_(make()) {}
 
@@ -46,7 +46,7 @@ class KvScript final : public testing::Script {
       machine_->query(bytes, now_, answer);
       return shown(decode_answer(answer));
     }
-    if (const std::optional<Request> request = make_request(line); request.has_value()) {
+    if (const std::optional<TranslatedRequest> request = make_request(line); request.has_value()) {
       return apply(line, *request);
     }
     return shown(apply(line, make_command(line)));
@@ -67,13 +67,13 @@ class KvScript final : public testing::Script {
   }
 
   // Sends the request as a RedisBatch, as the Api does.
-  std::string apply(const Line& line, const Request& request) {
+  std::string apply(const Line& line, const TranslatedRequest& request) {
     if (const Status status = check(request); !status.ok()) {
       return status.to_string();
     }
     const RedisTranslator operations(request);
     const Answer answer = apply(line, Command(operations.run()));
-    const BatchResult* const ran = std::get_if<BatchResult>(&answer);
+    const RedisBatchResult* const ran = std::get_if<RedisBatchResult>(&answer);
     return ran == nullptr ? shown(answer)
                           : AnswerPrinter(now_).text_of(operations.decoder().decode(*ran));
   }
@@ -114,20 +114,20 @@ class KvScript final : public testing::Script {
     }
     return has_word(line, "keep") ? Expiration::keep() : otherwise;
   }
-  static Condition condition_of(const Line& line) {
+  static WriteCondition condition_of(const Line& line) {
     if (line.has("version")) {
-      return {Condition::Kind::kVersion, line.option_number("version"), {}};
+      return {WriteCondition::Kind::kVersion, line.option_number("version"), {}};
     }
     if (line.has("modified")) {
-      return {Condition::Kind::kModified, line.option_number("modified"), {}};
+      return {WriteCondition::Kind::kModified, line.option_number("modified"), {}};
     }
     if (line.has("value")) {
-      return {Condition::Kind::kValue, 0, line.option("value")};
+      return {WriteCondition::Kind::kValue, 0, line.option("value")};
     }
     const std::string state = line.option("if", "");
-    return {state == "absent"    ? Condition::Kind::kAbsent
-            : state == "present" ? Condition::Kind::kPresent
-                                 : Condition::Kind::kNone,
+    return {state == "absent"    ? WriteCondition::Kind::kAbsent
+            : state == "present" ? WriteCondition::Kind::kPresent
+                                 : WriteCondition::Kind::kNone,
             0,
             {}};
   }
@@ -182,7 +182,7 @@ class KvScript final : public testing::Script {
     return std::nullopt;
   }
 
-  std::optional<Request> make_request(const Line& line) {
+  std::optional<TranslatedRequest> make_request(const Line& line) {
     if (line.verb == "delete_many") {
       return DeleteMany{keyspace_of(line), keys_of(line)};
     }
@@ -192,7 +192,7 @@ class KvScript final : public testing::Script {
     if (line.verb == "txn") {
       return make_txn(line);
     }
-    const auto as_request = []<class V>(const V& verb) -> std::optional<Request> {
+    const auto as_request = []<class V>(const V& verb) -> std::optional<TranslatedRequest> {
       if constexpr (kIsRequest<V>) {
         return verb;
       } else {
@@ -251,7 +251,7 @@ class KvScript final : public testing::Script {
     if (line.verb == "tend") {
       return Cleanup{line.option_number("limit")};
     }
-    throw ScriptError("unknown verb " + line.verb);
+    throw TranscriptError("unknown verb " + line.verb);
   }
 
   // fence=LOCK:TOKEN domain=1
@@ -267,7 +267,7 @@ class KvScript final : public testing::Script {
           if constexpr (kMayBeFenced<decltype(fields)>) {
             return Fenced{fence, fields};
           } else {
-            throw ScriptError("takes no fence");
+            throw TranscriptError("takes no fence");
           }
         },
         command);
@@ -363,7 +363,7 @@ class KvScript final : public testing::Script {
         continue;
       }
       if (!append_ordered(parse_scalar(text), ordered)) {
-        throw ScriptError("no scalar: " + text);
+        throw TranscriptError("no scalar: " + text);
       }
       if (name == "equals" || name == "from" || name == "above") {
         begin_ = name == "above" ? prefix_end(ordered) : ordered;

@@ -11,8 +11,8 @@
 
 #include <vector>
 
-#include "kv/change_log.h"
-#include "kv/keys.h"
+#include "kv/change_sequencer.h"
+#include "kv/key_store.h"
 #include "state/machine.h"
 #include "state/table.h"
 
@@ -20,7 +20,8 @@ namespace quorate::kv {
 
 class UndoLog {
  public:
-  UndoLog(Table& table, ChangeLog& log, Keys& keys) : table_(table), log_(log), keys_(keys) {}
+  UndoLog(Table& table, ChangeSequencer& log, KeyStore& keys)
+      : table_(table), log_(log), keys_(keys) {}
 
   // begin() sets a savepoint. end() removes the last savepoint and keeps the changes made since
   // then. Savepoints may be nested.
@@ -36,12 +37,12 @@ class UndoLog {
  private:
   struct Savepoint {
     size_t journal;
-    ChangeLog::Savepoint log;
+    ChangeSequencer::Savepoint log;
   };
 
   Table& table_;
-  ChangeLog& log_;
-  Keys& keys_;
+  ChangeSequencer& log_;
+  KeyStore& keys_;
   UndoJournal journal_;
   std::vector<Savepoint> marks_;
 };

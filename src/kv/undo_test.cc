@@ -16,7 +16,7 @@ TEST_F(KvUndo, an_undo_restores_the_usage_expiry_and_index_entries_of_a_key) {
   ASSERT_TRUE(*indexes.create({.keyspace = kShop, .index = "n", .path = "n"}, false));
   set("a", R"({"n":1})", second(200));
   const uint64_t digest = keys.digest();
-  const Usage usage = spaces.usage(kShop);
+  const KeyspaceUsage usage = spaces.usage(kShop);
   undo.begin();
   set("a", "no field");
   set("b", R"({"n":2})", second(150));

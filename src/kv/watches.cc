@@ -96,8 +96,8 @@ class Watches::PrefixWatch final : public Watch {
   [[nodiscard]] Status permit(const Caller* caller) const override {
     return kv::permit(caller, Changes{.keyspace = spec_.keyspace, .prefix = spec_.prefix});
   }
-  [[nodiscard]] bool has_changes(size_t place, const LocalRead& here) const override;
-  [[nodiscard]] Instant advance(size_t place, const LocalRead& here, Instant now) override;
+  [[nodiscard]] bool has_changes(size_t place, const LocalReadView& here) const override;
+  [[nodiscard]] Instant advance(size_t place, const LocalReadView& here, Instant now) override;
 
  private:
   struct GroupPollState {
@@ -106,7 +106,7 @@ class Watches::PrefixWatch final : public Watch {
     Instant ask_at = {};
   };
 
-  [[nodiscard]] Status take_where(Position& at, const Usage& usage) const;
+  [[nodiscard]] Status take_where(GroupRevision& at, const KeyspaceUsage& usage) const;
   [[nodiscard]] Changes next_page(size_t place) const;
   void ask_leader(size_t place);
   void take_page(size_t place, const Result<ChangeList>& list);
@@ -128,7 +128,7 @@ std::string Watches::Sink::cursor() const {
     text = std::to_string(keyspace_.value()) + "/";
   }
   for (size_t number = 0; number < positions_.size(); ++number) {
-    const Position& at = positions_[number];
+    const GroupRevision& at = positions_[number];
     if (number != 0) {
       text += ",";
     }
@@ -173,46 +173,47 @@ uint64_t Watches::start(WatchSpec spec, std::shared_ptr<Sink> sink) {
 // Asks a group for its current revision, at which a new watch starts. The read is linearizable, so
 // that revision includes all writes that have already completed. The watch sees all later writes.
 void Watches::PrefixWatch::ask_where(size_t place) {
-  api_.stats_of(
-      sink_.positions_[place].group, {.keyspace = spec_.keyspace}, {},
-      [this, weak = weak_from_this(), place](const Result<Usage>& usage, const AnswerOrigin&) {
-        const std::shared_ptr<Watch> held = weak.lock();
-        if (held == nullptr) {
-          return;
-        }
-        // Only one error is reported for all groups. An invalid cursor (see take_where())
-        // takes precedence over a failed query, because a retry would not fix it.
-        const Status taken =
-            usage.ok() ? take_where(sink_.positions_[place], *usage) : usage.status();
-        if (!taken.ok() && (usage.ok() || failure_.ok())) {
-          failure_ = taken;
-        }
-        if (--starting_ > 0) {
-          return;
-        }
-        if (!failure_.ok()) {
-          return loop_.end(*this, failure_);
-        }
-        loop_.begin(*this);
-        sink_.on_start();
-      });
+  api_.stats_of(sink_.positions_[place].group, {.keyspace = spec_.keyspace}, {},
+                [this, weak = weak_from_this(), place](const Result<KeyspaceUsage>& usage,
+                                                       const AnswerOrigin&) {
+                  const std::shared_ptr<Watch> held = weak.lock();
+                  if (held == nullptr) {
+                    return;
+                  }
+                  // Only one error is reported for all groups. An invalid cursor (see take_where())
+                  // takes precedence over a failed query, because a retry would not fix it.
+                  const Status taken =
+                      usage.ok() ? take_where(sink_.positions_[place], *usage) : usage.status();
+                  if (!taken.ok() && (usage.ok() || failure_.ok())) {
+                    failure_ = taken;
+                  }
+                  if (--starting_ > 0) {
+                    return;
+                  }
+                  if (!failure_.ok()) {
+                    return loop_.end(*this, failure_);
+                  }
+                  loop_.begin(*this);
+                  sink_.on_start();
+                });
 }
 
-Status Watches::PrefixWatch::take_where(Position& at, const Usage& usage) const {
+Status Watches::PrefixWatch::take_where(GroupRevision& at, const KeyspaceUsage& usage) const {
   if (spec_.after.empty() || MUTANT(watch_begins_anew)) {
     at.after = usage.revision;
     return Status::success();
   }
-  const auto told = std::find_if(spec_.after.begin(), spec_.after.end(),
-                                 [&](const Position& it) { return it.group == at.group; });
-  if (told == spec_.after.end()) {
+  const auto resume_position =
+      std::find_if(spec_.after.begin(), spec_.after.end(),
+                   [&](const GroupRevision& it) { return it.group == at.group; });
+  if (resume_position == spec_.after.end()) {
     return Status(Code::kInvalidArgument, "the cursor belongs to another watch");
   }
-  if (told->after > usage.revision) {
+  if (resume_position->after > usage.revision) {
     return Status(Code::kInvalidArgument,
                   "group " + std::to_string(at.group.value()) + " has not reached that revision");
   }
-  at.after = told->after;
+  at.after = resume_position->after;
   const State* const here = typed<State>(
       api_.proposer().read_here(at.group, ServiceId::kKv, {Consistency::kEventual, {}}).machine);
   const bool is_here = here != nullptr && here->history().begin() <= at.after;
@@ -224,7 +225,7 @@ Status Watches::PrefixWatch::take_where(Position& at, const Usage& usage) const 
 
 // The local replica may be behind the watch's position, if the client resumed here with a cursor
 // from another node. Then there is nothing to deliver until the replica has caught up.
-bool Watches::PrefixWatch::has_changes(size_t place, const LocalRead& here) const {
+bool Watches::PrefixWatch::has_changes(size_t place, const LocalReadView& here) const {
   const State* const state = typed<State>(here.machine);
   const Revision after = sink_.positions_[place].after;
   return !sources_[place].is_asked && !sources_[place].is_dropped &&
@@ -233,7 +234,7 @@ bool Watches::PrefixWatch::has_changes(size_t place, const LocalRead& here) cons
                                  (state->revision() == after && state->is_removed(spec_.keyspace)));
 }
 
-Instant Watches::PrefixWatch::advance(size_t place, const LocalRead& here, Instant now) {
+Instant Watches::PrefixWatch::advance(size_t place, const LocalReadView& here, Instant now) {
   const State* const state = typed<State>(here.machine);
   const Revision after = sink_.positions_[place].after;
   if (state != nullptr && state->revision() == after) {
@@ -294,7 +295,7 @@ void Watches::PrefixWatch::take_page(size_t place, const Result<ChangeList>& lis
 }
 
 void Watches::PrefixWatch::hand_over(size_t place, const ChangeList& list) {
-  Position& at = sink_.positions_[place];
+  GroupRevision& at = sink_.positions_[place];
   ASSERT(list.through >= at.after);
   if (list.through != at.after) {
     for (const Change& change : list.changes) {

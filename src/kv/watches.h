@@ -34,12 +34,12 @@ namespace quorate::kv {
 
 class Watches {
  public:
-  struct Position {
+  struct GroupRevision {
     GroupId group = {};
     Revision after = {};
-    bool operator==(const Position&) const = default;
+    bool operator==(const GroupRevision&) const = default;
   };
-  using Positions = std::vector<Position>;
+  using Positions = std::vector<GroupRevision>;
   struct WatchSpec {
     KeyspaceId keyspace = {};
     std::string prefix = {};

@@ -13,7 +13,7 @@
 namespace quorate::kv {
 namespace {
 
-using Positions = std::vector<Watches::Position>;
+using Positions = std::vector<Watches::GroupRevision>;
 
 class Notes final : public Watches::Sink {
  public:
@@ -31,7 +31,7 @@ class Notes final : public Watches::Sink {
             : change.kind == Change::Kind::kDelete ? " deleted"
                                                    : " expired";
     text += change.had_previous ? " was " + std::string(change.previous) : "";
-    said.push_back(text);
+    event_lines.push_back(text);
   }
   void on_page(size_t changes) override {
     batch_max = std::max(batch_max, changes);
@@ -55,7 +55,7 @@ class Notes final : public Watches::Sink {
   bool left = false;
   Positions positions;
   size_t batch_max = 0;
-  std::vector<std::string> said;
+  std::vector<std::string> event_lines;
   Status end;
 };
 
@@ -117,8 +117,8 @@ TEST_P(WatchesTest, changes_arrive_in_order_with_their_previous_values) {
   cluster.now = cluster.now + Duration::seconds(2);
   put("{a}2", "y");
   poll();
-  EXPECT_EQ(notes->said, (Lines{"{a}1=new was old", "{a}2=x", "{a}1 deleted was new",
-                                "{a}2 expired was x", "{a}2=y"}));
+  EXPECT_EQ(notes->event_lines, (Lines{"{a}1=new was old", "{a}2=x", "{a}1 deleted was new",
+                                       "{a}2 expired was x", "{a}2=y"}));
 }
 
 TEST_P(WatchesTest, a_prefix_without_a_hash_tag_covers_all_groups) {
@@ -128,7 +128,7 @@ TEST_P(WatchesTest, a_prefix_without_a_hash_tag_covers_all_groups) {
     put("k" + std::to_string(number), "v");
   }
   poll();
-  EXPECT_EQ(notes->said.size(), 20u);
+  EXPECT_EQ(notes->event_lines.size(), 20u);
 }
 
 TEST_P(WatchesTest, a_watch_can_resume_from_the_cursor_of_another_watch) {
@@ -139,12 +139,12 @@ TEST_P(WatchesTest, a_watch_can_resume_from_the_cursor_of_another_watch) {
   put("k2", "2");
   put("k3", "3");
   poll();
-  EXPECT_EQ(first->said, Lines{"k1=1"}) << "a stopped watch hears nothing";
+  EXPECT_EQ(first->event_lines, Lines{"k1=1"}) << "a stopped watch hears nothing";
   EXPECT_TRUE(watches.loop().empty());
   const auto second = watch("k", first->positions);
   poll();
-  std::sort(second->said.begin(), second->said.end());
-  EXPECT_EQ(second->said, (Lines{"k2=2", "k3=3"}));
+  std::sort(second->event_lines.begin(), second->event_lines.end());
+  EXPECT_EQ(second->event_lines, (Lines{"k2=2", "k3=3"}));
 }
 
 TEST_P(WatchesTest, a_reader_with_a_full_buffer_loses_no_change) {
@@ -153,10 +153,10 @@ TEST_P(WatchesTest, a_reader_with_a_full_buffer_loses_no_change) {
   put("{a}1", "1");
   put("{a}1", "2");
   poll();
-  EXPECT_EQ(notes->said, Lines{});
+  EXPECT_EQ(notes->event_lines, Lines{});
   notes->make_room();
   run(watches, now, {});
-  EXPECT_EQ(notes->said, (Lines{"{a}1=1", "{a}1=2 was 1"}));
+  EXPECT_EQ(notes->event_lines, (Lines{"{a}1=1", "{a}1=2 was 1"}));
 }
 
 TEST_P(WatchesTest, a_reader_that_has_left_is_forgotten) {
@@ -166,7 +166,7 @@ TEST_P(WatchesTest, a_reader_that_has_left_is_forgotten) {
   EXPECT_EQ(watches.loop().next_poll(), Instant::never());
   EXPECT_TRUE(watches.loop().empty());
   put("{a}1", "1");
-  EXPECT_EQ(notes->said, Lines{});
+  EXPECT_EQ(notes->event_lines, Lines{});
 }
 
 TEST_P(WatchesTest, watching_from_a_compacted_revision_is_an_error) {
@@ -206,12 +206,12 @@ TEST_P(WatchesTest, no_write_ends_a_watch_that_is_up_to_date) {
     run(polled, now, Duration::seconds(1));
   };
   read_all();
-  EXPECT_EQ(notes->said.size(), 4u);
+  EXPECT_EQ(notes->event_lines.size(), 4u);
   EXPECT_EQ(notes->batch_max, 1u) << "a reader may be slow";
   roomy_api.delete_many({.keys = {"{a}1", "{a}2", "{a}3"}}, {}, ignore);
   read_all();
   EXPECT_TRUE(notes->end.ok()) << notes->end.to_string();
-  EXPECT_EQ(notes->said.size(), 7u);
+  EXPECT_EQ(notes->event_lines.size(), 7u);
 }
 
 TEST(watches, many_watches_are_served_in_turns_over_several_polls) {
@@ -228,7 +228,7 @@ TEST(watches, many_watches_are_served_in_turns_over_several_polls) {
       [](const Result<PutResult>& written, const AnswerOrigin&) { ASSERT_TRUE(written.ok()); });
   const auto served = [&crowd] {
     return std::count_if(crowd.begin(), crowd.end(),
-                         [](const auto& notes) { return notes->said.size() == 1; });
+                         [](const auto& notes) { return notes->event_lines.size() == 1; });
   };
   Instant now;
   polled.loop().poll(now);
@@ -256,7 +256,7 @@ TEST_P(WatchesTest, an_environment_error_fails_a_new_watch_but_only_delays_a_run
   EXPECT_EQ(watch("{a}")->end.code(), Code::kUnavailable);
   cluster.injected_error.clear();
   poll();
-  EXPECT_EQ(notes->said, Lines{"{a}1=1"});
+  EXPECT_EQ(notes->event_lines, Lines{"{a}1=1"});
 }
 
 TEST_P(WatchesTest, a_watcher_with_a_full_buffer_is_polled_until_it_has_space) {
@@ -266,7 +266,7 @@ TEST_P(WatchesTest, a_watcher_with_a_full_buffer_is_polled_until_it_has_space) {
   poll();
   notes->room = true;
   run(watches, now, Duration::millis(20));
-  EXPECT_EQ(notes->said, Lines{"{a}1=1"});
+  EXPECT_EQ(notes->event_lines, Lines{"{a}1=1"});
 }
 
 TEST_P(WatchesTest, revoked_rights_end_a_busy_watch_at_once_and_a_quiet_one_within_a_second) {
@@ -278,7 +278,7 @@ TEST_P(WatchesTest, revoked_rights_end_a_busy_watch_at_once_and_a_quiet_one_with
   put("{a}1", "1");
   poll();
   EXPECT_EQ(busy->end.code(), Code::kPermissionDenied);
-  EXPECT_EQ(busy->said, Lines{});
+  EXPECT_EQ(busy->event_lines, Lines{});
   quiet->identity = &nobody;
   run(watches, now, Duration::seconds(1));
   EXPECT_EQ(quiet->end.code(), Code::kPermissionDenied);
@@ -297,7 +297,7 @@ TEST_P(WatchesTest, a_watch_continues_when_the_local_replica_is_removed_and_adde
     expected.push_back(std::string(key) + "=1");
     cluster.notify();
     run(watches, now, cluster.reads_here ? Duration() : Duration::millis(100));
-    EXPECT_EQ(notes->said, expected);
+    EXPECT_EQ(notes->event_lines, expected);
   }
 }
 
@@ -308,7 +308,7 @@ TEST_P(WatchesTest, a_watch_reads_from_the_leader_while_the_local_replica_is_unr
   cluster.reads_here = false;
   put("{a}1", "1");
   run(watches, now, Duration::seconds(1));
-  EXPECT_EQ(notes->said, Lines{"{a}1=1"});
+  EXPECT_EQ(notes->event_lines, Lines{"{a}1=1"});
 }
 
 TEST(watches, quiet_and_stalled_watches_cost_one_poll_a_second) {

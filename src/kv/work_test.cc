@@ -25,14 +25,14 @@ class KvWork : public ::testing::Test {
     return state_.apply(command, {kNow, index_});
   }
   // These two send a request as a RedisBatch, as the Api does.
-  Code request(const Request& request) {
+  Code request(const TranslatedRequest& request) {
     ++index_;
     return request_with_the_last(request);
   }
-  Code request_with_the_last(const Request& request) {
+  Code request_with_the_last(const TranslatedRequest& request) {
     const RedisTranslator operations(request);
     const Answer answer = apply_with_the_last(operations.run());
-    const BatchResult* const ran = std::get_if<BatchResult>(&answer);
+    const RedisBatchResult* const ran = std::get_if<RedisBatchResult>(&answer);
     return ran == nullptr ? code_of(answer) : code_of(operations.decoder().decode(*ran));
   }
   void put(std::string_view key, size_t bytes) {

@@ -7,7 +7,7 @@
 
 #include "base/assert.h"
 #include "base/shrink.h"
-#include "listener/connections.h"
+#include "listener/connection_set.h"
 
 namespace quorate::listener {
 namespace {
@@ -113,8 +113,8 @@ constexpr Duration kLingerTimeout = Duration::seconds(2);
 
 }  // namespace
 
-Connection::Connection(std::shared_ptr<Connections> all, std::unique_ptr<Stream> stream,
-                       Origin origin)
+Connection::Connection(std::shared_ptr<ConnectionSet> all, std::unique_ptr<Stream> stream,
+                       AcceptInfo origin)
     : all_(std::move(all)),
       stream_(std::move(stream)),
       origin_(origin),
@@ -156,7 +156,7 @@ void Connection::reject() {
 // ---- requests -----------------------------------------------------------------------------------
 
 bool Connection::is_full() const {
-  const Connections::Limits& limits = all_->limits();
+  const ConnectionSet::Limits& limits = all_->limits();
   return expected_bytes_ >= limits.answer_bytes_max ||
          output_bytes() + expected_bytes_ >= limits.unread_bytes_max;
 }

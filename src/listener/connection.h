@@ -79,17 +79,17 @@ class OutputBuffer {
   size_t offset_ = 0;
 };
 
-class Connections;
+class ConnectionSet;
 
 class Connection : public std::enable_shared_from_this<Connection> {
  public:
-  struct Origin {
+  struct AcceptInfo {
     uint64_t id = 0;    // starts at 1 and is never reused
     uint16_t port = 0;  // the server's port
   };
   virtual ~Connection();
 
-  // ---- for Connections ------------------------------------------------------------------------
+  // ---- for ConnectionSet ------------------------------------------------------------------------
   // Begins the TLS handshake, if any, and then reads requests.
   void start();
   // Takes the place of start() if the server is full. Closes the connection within the call, so
@@ -137,7 +137,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
     size_t max;       // the buffer does not grow beyond this
   };
 
-  Connection(std::shared_ptr<Connections> all, std::unique_ptr<Stream> stream, Origin origin);
+  Connection(std::shared_ptr<ConnectionSet> all, std::unique_ptr<Stream> stream, AcceptInfo origin);
 
   // ---- the protocol ---------------------------------------------------------------------------
   // Called once, after the handshake.
@@ -229,9 +229,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void linger();
   void note_progress();
 
-  const std::shared_ptr<Connections> all_;
+  const std::shared_ptr<ConnectionSet> all_;
   const std::unique_ptr<Stream> stream_;
-  const Origin origin_;
+  const AcceptInfo origin_;
   const std::string peer_;
   const Instant since_;
   Instant used_at_;

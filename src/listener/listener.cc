@@ -16,13 +16,13 @@ namespace quorate::listener {
 
 namespace ssl = boost::asio::ssl;
 
-Result<std::shared_ptr<Tls>> Tls::load(const TlsFiles& files) {
-  std::shared_ptr<Tls> tls(new Tls(files));
+Result<std::shared_ptr<TlsServerContext>> TlsServerContext::load(const TlsFiles& files) {
+  std::shared_ptr<TlsServerContext> tls(new TlsServerContext(files));
   RETURN_IF_ERROR(tls->reload());
   return tls;
 }
 
-Status Tls::reload() {
+Status TlsServerContext::reload() {
   if (files_.key.empty()) {
     return Status(Code::kInvalidArgument, "a TLS certificate needs its key file");
   }
@@ -175,8 +175,8 @@ struct Listener::State : std::enable_shared_from_this<State> {
 
   tcp::acceptor acceptor;
   asio::steady_timer timer;
-  std::shared_ptr<const Tls> tls;  // null: plaintext
-  std::shared_ptr<Poller> poller;  // for plaintext connections
+  std::shared_ptr<const TlsServerContext> tls;  // null: plaintext
+  std::shared_ptr<Poller> poller;               // for plaintext connections
   Accepted accepted;
   uint16_t port = 0;
 };

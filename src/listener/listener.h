@@ -36,10 +36,10 @@ struct TlsFiles {
 };
 
 // The TLS configuration, which listeners share. It allows TLS 1.2 and later.
-class Tls {
+class TlsServerContext {
  public:
   // Reads the files. An error message names the file and the problem.
-  [[nodiscard]] static Result<std::shared_ptr<Tls>> load(const TlsFiles& files);
+  [[nodiscard]] static Result<std::shared_ptr<TlsServerContext>> load(const TlsFiles& files);
 
   // Reads the files again; only new connections use the result. After a failure, the old
   // configuration stays in use.
@@ -49,7 +49,7 @@ class Tls {
   }
 
  private:
-  explicit Tls(TlsFiles files) : files_(std::move(files)) {}
+  explicit TlsServerContext(TlsFiles files) : files_(std::move(files)) {}
 
   const TlsFiles files_;
   std::shared_ptr<boost::asio::ssl::context> context_;
@@ -60,9 +60,9 @@ class Tls {
 namespace quorate::listener {
 
 struct ListenOptions {
-  std::string address = "127.0.0.1";  // numeric, or "localhost"
-  uint16_t port = 0;                  // 0: any free port
-  std::shared_ptr<const Tls> tls;     // null: plaintext
+  std::string address = "127.0.0.1";            // numeric, or "localhost"
+  uint16_t port = 0;                            // 0: any free port
+  std::shared_ptr<const TlsServerContext> tls;  // null: plaintext
   // Allows other processes to listen on the same port (SO_REUSEPORT). The kernel then distributes
   // the connections among them.
   bool is_shared = false;

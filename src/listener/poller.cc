@@ -148,22 +148,22 @@ void Poller::later(Stream::Done done, const IoError& error, size_t size) {
   batch().ended.push_back({std::move(done), error, size});
 }
 
-Poller::Batch& Poller::batch() {
+Poller::DeferredCallbacks& Poller::batch() {
   if (batch_ == nullptr) {
-    auto owned = std::make_unique<Batch>();
+    auto owned = std::make_unique<DeferredCallbacks>();
     batch_ = owned.get();
     post(std::move(owned));
   }
   return *batch_;
 }
 
-void Poller::post(std::unique_ptr<Batch> batch) {
+void Poller::post(std::unique_ptr<DeferredCallbacks> batch) {
   asio::post(loop_, [self = shared_from_this(), batch = std::move(batch)]() mutable {
     self->run(std::move(batch));
   });
 }
 
-void Poller::run(std::unique_ptr<Batch> batch) {
+void Poller::run(std::unique_ptr<DeferredCallbacks> batch) {
   if (batch_ == batch.get()) {
     batch_ = nullptr;  // completions that are added from now on go into the next batch
   }

@@ -71,7 +71,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   };
   // The callbacks that later() and again() have scheduled. One handler on the event loop runs them.
   // That handler owns the batch, so the batch is freed even if the loop is destroyed first.
-  struct Batch {
+  struct DeferredCallbacks {
     std::vector<Completion> ended;
     std::vector<Token> again;
     size_t ended_done = 0;
@@ -88,9 +88,9 @@ class Poller : public std::enable_shared_from_this<Poller> {
   void listen();
   void poll_events();
   void serve();
-  [[nodiscard]] Batch& batch();
-  void post(std::unique_ptr<Batch> batch);
-  void run(std::unique_ptr<Batch> batch);
+  [[nodiscard]] DeferredCallbacks& batch();
+  void post(std::unique_ptr<DeferredCallbacks> batch);
+  void run(std::unique_ptr<DeferredCallbacks> batch);
   void post_slow_call();
   [[nodiscard]] Pollable* find(Token token) const;
 
@@ -101,7 +101,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   std::array<epoll_event, kEventsMax> events_;
   size_t events_count_ = 0;
   size_t events_done_ = 0;
-  Batch* batch_ = nullptr;  // posted, but not yet run
+  DeferredCallbacks* batch_ = nullptr;  // posted, but not yet run
   std::deque<Token> slow_;  // from again_slowly(); a handler is posted unless this is empty
 };
 

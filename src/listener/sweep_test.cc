@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "listener/connections.h"
+#include "listener/connection_set.h"
 
 #include <gtest/gtest.h>
 

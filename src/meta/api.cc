@@ -15,7 +15,7 @@ state::Done decoding(Api::Done done) {
 
 }  // namespace
 
-void Api::apply(const Command& command, Done done, Duration timeout, CommandKey key) {
+void Api::apply(const Command& command, Done done, Duration timeout, IdempotencyKey key) {
   const std::string body = encode_command(command);
   state::Command proposed;
   proposed.group = kMetaGroup;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Api: the typed interface to the meta group. node::Placement and the protocol frontends use it.
+// Api: the typed interface to the meta group. node::PlacementDriver and the protocol frontends use
+// it.
 //
 // It encodes a command or query, sends it, and decodes the answer. Every failure, whether the state
 // machine rejected the request or the group was unreachable, is returned as a Status. Everything
@@ -23,7 +24,7 @@ class Api {
   // Most commands are idempotent, and can be retried after an unknown outcome. Pass an idempotency
   // key for the others; for example, a repeated CreateObject fails with already_exists.
   void apply(const Command& command, Done done, Duration timeout = Duration::seconds(10),
-             CommandKey key = {});
+             IdempotencyKey key = {});
   // For `is_internal`, see state::Command::is_internal.
   void query(const Query& query, ReadMode mode, Done done, bool is_internal = false);
 

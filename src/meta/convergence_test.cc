@@ -173,7 +173,7 @@ class Cluster {
     for (const GroupId group : held) {
       local.push_back({group, groups_[group.value()].known[node]});
     }
-    const ReplicaWork work = replica_work(map(), node, local);
+    const LocalReplicaChanges work = replica_work(map(), node, local);
     for (const GroupId group : work.create) {
       held.insert(group);
     }
@@ -245,10 +245,10 @@ class Cluster {
     for (const MemberChange& one : step.changes) {
       std::erase(model.config.voters, one.node);
       std::erase(model.config.learners, one.node);
-      if (one.kind == MemberKind::kVoter) {
+      if (one.kind == MemberChangeKind::kVoter) {
         ASSERT_TRUE(model.caught_up.contains(one.node));
         model.config.voters.push_back(one.node);
-      } else if (one.kind == MemberKind::kLearner) {
+      } else if (one.kind == MemberChangeKind::kLearner) {
         model.learners_added += contains(before, one.node) ? 0 : 1;
         model.config.learners.push_back(one.node);
       } else {

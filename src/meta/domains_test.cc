@@ -117,9 +117,9 @@ TEST(failure_domains, an_evicted_node_that_returns_gets_its_share_back_unless_it
   }
 }
 
-void expect_within_limits(const PlacementRules& rules, const Placement& placement) {
-  const FailureDomains domains(rules.nodes,
-                               std::min<size_t>(rules.replication, rules.nodes.size()));
+void expect_within_limits(const PlacementInput& rules, const Placement& placement) {
+  const FailureDomainLimits domains(rules.nodes,
+                                    std::min<size_t>(rules.replication, rules.nodes.size()));
   std::vector<uint32_t> loads(rules.nodes.size());
   for (const std::vector<NodeId>& group : placement) {
     std::vector<size_t> members;
@@ -140,7 +140,7 @@ TEST(failure_domains, placement_is_balanced_and_stable_after_any_series_of_topol
   for (int history = 0; history < 300 && !HasFailure(); ++history) {
     Placement placement(1 + prng.below(30));
     for (int change = 0; change < 8; ++change) {
-      PlacementRules rules{.replication = static_cast<uint32_t>(1 + prng.below(6)), .nodes = {}};
+      PlacementInput rules{.replication = static_cast<uint32_t>(1 + prng.below(6)), .nodes = {}};
       for (uint32_t id = 1; id <= 14; ++id) {
         if (rules.nodes.empty() || prng.bernoulli(2, 3)) {
           const auto weight =

@@ -3,7 +3,7 @@
 // choosing the node with the best score nearly always works. That method gets stuck if every node
 // that a group could use is at its quota. A chain of moves in other groups then makes room (an
 // augmenting path): node A passes a replica to B, B passes one to C, and C is below its quota. Such
-// a chain exists whenever the quotas are feasible, and FailureDomains::shares() only produces
+// a chain exists whenever the quotas are feasible, and FailureDomainLimits::shares() only produces
 // feasible quotas. The chain must be as short as possible, because a longer chain could put too
 // many replicas of a group into one zone or host. (Formally, the problem is a matroid
 // intersection.)
@@ -25,9 +25,9 @@ namespace quorate::meta {
 namespace {
 
 // A counter for each ordered pair of nodes. A node is identified by its index in the node list.
-class PairCounts {
+class NodePairCounts {
  public:
-  explicit PairCounts(size_t nodes) : nodes_(nodes), counts_(nodes * nodes) {}
+  explicit NodePairCounts(size_t nodes) : nodes_(nodes), counts_(nodes * nodes) {}
 
   [[nodiscard]] uint32_t of(size_t a, size_t b) const { return counts_[a * nodes_ + b]; }
   void add(size_t a, size_t b, bool more) {
@@ -85,9 +85,9 @@ size_t position_of(const std::vector<CandidateNode>& nodes, NodeId node) {
 }
 
 // The state of one call of place(). Here a node is identified by its index in rules.nodes.
-class ReplicaSpread {
+class ReplicaPlacer {
  public:
-  ReplicaSpread(const PlacementRules& rules, Placement current)
+  ReplicaPlacer(const PlacementInput& rules, Placement current)
       : rules_(rules),
         nodes_(rules.nodes.size()),
         replicas_(std::min<size_t>(rules.replication, nodes_)),
@@ -308,22 +308,22 @@ class ReplicaSpread {
     enter(best, taker);
   }
 
-  const PlacementRules& rules_;
+  const PlacementInput& rules_;
   const size_t nodes_;
   const size_t replicas_;
-  const FailureDomains domains_;
+  const FailureDomainLimits domains_;
   Placement groups_;
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
-  PairCounts together_;  // for each pair of nodes, the number of groups that contain both
+  NodePairCounts together_;  // for each pair of nodes, the number of groups that contain both
 };
 
 // Implements spread_leaders(), which balances the leaders across the nodes. A group's leader is
 // chosen among its voters that have `may_lead` set and, of those, the lowest `leader_rank`.
-class LeaderSpread {
+class LeaderBalancer {
  public:
-  LeaderSpread(const PlacementRules& rules, const Placement& placement,
-               const std::vector<NodeId>& current)
+  LeaderBalancer(const PlacementInput& rules, const Placement& placement,
+                 const std::vector<NodeId>& current)
       : rules_(rules),
         nodes_(rules.nodes.size()),
         choices_(placement.size()),
@@ -507,13 +507,14 @@ class LeaderSpread {
     assign_leader(best, taker);
   }
 
-  const PlacementRules& rules_;
+  const PlacementInput& rules_;
   const size_t nodes_;
   std::vector<std::vector<size_t>> choices_;
   std::vector<size_t> leader_;  // the leader of each group, or nodes_ if it has none
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
-  PairCounts could_;  // for each pair (a, b), the number of groups that a leads and b could lead
+  NodePairCounts
+      could_;  // for each pair (a, b), the number of groups that a leads and b could lead
 };
 
 // Returns how many voters the meta group should have, normally the largest possible odd number. It
@@ -521,7 +522,7 @@ class LeaderSpread {
 // of 3, 1 and 1 nodes, three voters survive the loss of any zone, but five do not.
 size_t count_meta_voters(const std::vector<CandidateNode>& nodes, uint32_t voters_max) {
   const auto survives = [&nodes](size_t voters) {
-    const FailureDomains domains(nodes, voters);
+    const FailureDomainLimits domains(nodes, voters);
     return std::pair(2 * domains.in_zone_max() < voters, 2 * domains.on_host_max() < voters);
   };
   size_t best = std::min<size_t>(nodes.size(), voters_max);
@@ -594,17 +595,17 @@ std::vector<uint32_t> quotas(const std::vector<QuotaRecipient>& claims, uint32_t
   return parts;
 }
 
-Placement place(const PlacementRules& rules, Placement current) {
+Placement place(const PlacementInput& rules, Placement current) {
   ASSERT(!rules.nodes.empty() && rules.replication > 0);
-  return ReplicaSpread(rules, std::move(current)).run();
+  return ReplicaPlacer(rules, std::move(current)).run();
 }
 
-std::vector<NodeId> spread_leaders(const PlacementRules& rules, const Placement& placement,
+std::vector<NodeId> spread_leaders(const PlacementInput& rules, const Placement& placement,
                                    std::vector<NodeId> current) {
-  return LeaderSpread(rules, placement, current).run();
+  return LeaderBalancer(rules, placement, current).run();
 }
 
-std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
+std::vector<NodeId> place_meta(const PlacementInput& rules, uint32_t voters_max,
                                const std::vector<NodeId>& current) {
   ASSERT(!rules.nodes.empty() && voters_max > 0);
   std::vector<CandidateNode> ranked = rules.nodes;
@@ -616,7 +617,7 @@ std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
                                        placement_score(rules.seed, kMetaGroup, b.node));
                    });
   const size_t wanted = count_meta_voters(ranked, voters_max);
-  const FailureDomains domains(ranked, wanted);
+  const FailureDomainLimits domains(ranked, wanted);
   std::vector<size_t> chosen;
   std::vector<NodeId> voters;
   for (size_t node = 0; voters.size() < wanted; ++node) {
@@ -629,7 +630,7 @@ std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
   return voters;
 }
 
-FailureDomains::FailureDomains(const std::vector<CandidateNode>& nodes, size_t replicas)
+FailureDomainLimits::FailureDomainLimits(const std::vector<CandidateNode>& nodes, size_t replicas)
     : nodes_(nodes), replicas_(replicas) {
   ASSERT(replicas > 0 && replicas <= nodes.size());
   std::map<NodeLocation, size_t> zones;
@@ -669,7 +670,7 @@ FailureDomains::FailureDomains(const std::vector<CandidateNode>& nodes, size_t r
   }
 }
 
-bool FailureDomains::admits(std::span<const size_t> members, size_t node) const {
+bool FailureDomainLimits::admits(std::span<const size_t> members, size_t node) const {
   size_t in_zone = 0;
   size_t on_host = 0;
   for (const size_t member : members) {
@@ -687,8 +688,8 @@ bool FailureDomains::admits(std::span<const size_t> members, size_t node) const 
 // top-down: first among the zones, then among the hosts of each zone, and then among the nodes of
 // each host. No zone or host gets more than its limit allows, which guarantees that a placement
 // with these quotas exists.
-std::vector<uint32_t> FailureDomains::shares(uint32_t groups,
-                                             const std::vector<uint32_t>& held) const {
+std::vector<uint32_t> FailureDomainLimits::shares(uint32_t groups,
+                                                  const std::vector<uint32_t>& held) const {
   const auto claim_of = [&](const Zone& hosts, size_t room) {
     QuotaRecipient claim{.weight = 0, .cap = groups * static_cast<uint32_t>(room), .held = 0};
     for (const Host& host : hosts) {
@@ -725,11 +726,11 @@ std::vector<uint32_t> FailureDomains::shares(uint32_t groups,
   return result;
 }
 
-size_t FailureDomains::room_of(const Host& host) const {
+size_t FailureDomainLimits::room_of(const Host& host) const {
   return std::min(host.size(), on_host_max_);
 }
 
-size_t FailureDomains::room_of(const Zone& zone) const {
+size_t FailureDomainLimits::room_of(const Zone& zone) const {
   size_t sum = 0;
   for (const Host& host : zone) {
     sum += room_of(host);
@@ -737,7 +738,7 @@ size_t FailureDomains::room_of(const Zone& zone) const {
   return std::min(sum, in_zone_max_);
 }
 
-size_t FailureDomains::room() const {
+size_t FailureDomainLimits::room() const {
   size_t sum = 0;
   for (const Zone& zone : zones_) {
     sum += room_of(zone);

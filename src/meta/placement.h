@@ -9,7 +9,7 @@
 //   2. only the replicas of a leaving node move (rarely one more has to make room);
 //   3. each node's number of replicas differs from its weighted share by less than one, where that
 //      is possible.
-// The limits for zones and hosts (FailureDomains) take precedence over these goals. The result
+// The limits for zones and hosts (FailureDomainLimits) take precedence over these goals. The result
 // depends on the previous placement, but is still deterministic: all replicas of the meta group
 // start from the same previous placement. See docs/decisions/placement.md.
 //
@@ -35,7 +35,7 @@ struct CandidateNode {
   size_t leader_rank = 0;  // voters with the lowest rank are preferred as leaders
 };
 
-struct PlacementRules {
+struct PlacementInput {
   uint64_t seed = 0;  // the cluster id, so that two clusters get different placements
   uint32_t replication = 3;
   std::vector<CandidateNode> nodes;  // sorted by node, not empty
@@ -60,12 +60,12 @@ struct QuotaRecipient {
                                            uint32_t total);
 
 // Gives each group min(replication, nodes) replicas, and keeps those in `current` where possible.
-[[nodiscard]] Placement place(const PlacementRules& rules, Placement current);
+[[nodiscard]] Placement place(const PlacementInput& rules, Placement current);
 
 // Chooses a leader for each group from its eligible voters; a group without such a voter gets no
 // leader. The leaders in `current` are kept where possible. Each node leads a number of groups in
 // proportion to its weight, as far as the placement of the replicas allows.
-[[nodiscard]] std::vector<NodeId> spread_leaders(const PlacementRules& rules,
+[[nodiscard]] std::vector<NodeId> spread_leaders(const PlacementInput& rules,
                                                  const Placement& placement,
                                                  std::vector<NodeId> current);
 
@@ -73,11 +73,11 @@ struct QuotaRecipient {
 // all nodes vote. Otherwise the number of voters is the largest possible odd number up to
 // `voters_max`. A smaller odd number is used if that is the only way to keep a majority after the
 // loss of a zone or host. The voters in `current` are kept where possible.
-[[nodiscard]] std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
+[[nodiscard]] std::vector<NodeId> place_meta(const PlacementInput& rules, uint32_t voters_max,
                                              const std::vector<NodeId>& current);
 
-// FailureDomains: the failure domains (zones and hosts), and how many replicas of one group each
-// may hold.
+// FailureDomainLimits: the failure domains (zones and hosts), and how many replicas of one group
+// each may hold.
 //
 // A zone may hold only a minority of a group's replicas, and a host may hold only one. If there are
 // too few zones or hosts for that, the limits are raised as little as possible; keeping the zone
@@ -86,10 +86,10 @@ struct QuotaRecipient {
 //
 // Nodes are identified by their position in the list of candidates.
 
-class FailureDomains {
+class FailureDomainLimits {
  public:
   // `replicas` is the number of replicas per group. REQUIRES: 0 < replicas <= nodes.size().
-  FailureDomains(const std::vector<CandidateNode>& nodes, size_t replicas);
+  FailureDomainLimits(const std::vector<CandidateNode>& nodes, size_t replicas);
 
   [[nodiscard]] size_t in_zone_max() const { return in_zone_max_; }
   [[nodiscard]] size_t on_host_max() const { return on_host_max_; }

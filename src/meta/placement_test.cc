@@ -14,8 +14,8 @@
 namespace quorate::meta {
 namespace {
 
-PlacementRules rules_for(std::vector<uint32_t> nodes, uint32_t replication = 3, uint64_t seed = 1) {
-  PlacementRules rules;
+PlacementInput rules_for(std::vector<uint32_t> nodes, uint32_t replication = 3, uint64_t seed = 1) {
+  PlacementInput rules;
   rules.seed = seed;
   rules.replication = replication;
   for (const uint32_t node : nodes) {
@@ -32,7 +32,7 @@ std::vector<uint32_t> first(uint32_t count) {
   return nodes;
 }
 
-std::map<uint32_t, int> loads(const PlacementRules& rules, const Placement& placement) {
+std::map<uint32_t, int> loads(const PlacementInput& rules, const Placement& placement) {
   std::map<uint32_t, int> count;
   for (const CandidateNode& node : rules.nodes) {
     count[node.node.value()] = 0;
@@ -45,7 +45,7 @@ std::map<uint32_t, int> loads(const PlacementRules& rules, const Placement& plac
   return count;
 }
 
-std::map<uint32_t, int> loads(const PlacementRules& rules, const std::vector<NodeId>& leaders) {
+std::map<uint32_t, int> loads(const PlacementInput& rules, const std::vector<NodeId>& leaders) {
   std::map<uint32_t, int> count;
   for (const CandidateNode& node : rules.nodes) {
     if (node.may_lead) {
@@ -87,7 +87,7 @@ int moved(const std::vector<NodeId>& before, const std::vector<NodeId>& after) {
   return count;
 }
 
-void check(const PlacementRules& rules, const Placement& placement) {
+void check(const PlacementInput& rules, const Placement& placement) {
   for (const auto& group : placement) {
     ASSERT_EQ(group.size(), std::min<size_t>(rules.replication, rules.nodes.size()));
     for (size_t i = 1; i < group.size(); ++i) {
@@ -120,11 +120,11 @@ TEST(placement, a_change_of_nodes_moves_only_their_share_and_leaves_an_even_spre
       {"1 -> 3, growing", 12, {1}, {1, 2, 3}, 24, 0, 0},
   };
   for (const ChangeRow& row : rows) {
-    const PlacementRules old_rules = rules_for(row.before);
+    const PlacementInput old_rules = rules_for(row.before);
     const Placement before = place(old_rules, Placement(row.groups));
     const auto old_leaders = spread_leaders(old_rules, before, {});
     check(old_rules, before);
-    const PlacementRules rules = rules_for(row.after);
+    const PlacementInput rules = rules_for(row.after);
     const Placement after = place(rules, before);
     check(rules, after);
     const auto leaders = spread_leaders(rules, after, old_leaders);
@@ -159,7 +159,7 @@ TEST(placement, random_membership_changes_keep_the_balance_and_move_few_replicas
       } else if (nodes.size() < 12) {
         nodes.insert(next++);
       }
-      const PlacementRules rules = rules_for({nodes.begin(), nodes.end()}, 3, seed);
+      const PlacementInput rules = rules_for({nodes.begin(), nodes.end()}, 3, seed);
       const Placement after = place(rules, placement);
       check(rules, after);
       const auto count = loads(rules, after);
@@ -182,7 +182,7 @@ TEST(placement, random_membership_changes_keep_the_balance_and_move_few_replicas
 }
 
 TEST(placement, replica_counts_match_the_node_weights_to_within_one) {
-  PlacementRules rules = rules_for({1, 2, 3, 4, 5});
+  PlacementInput rules = rules_for({1, 2, 3, 4, 5});
   rules.nodes[0].weight = 200;
   rules.nodes[4].weight = 50;
   const Placement placement = place(rules, Placement(110));
@@ -217,7 +217,7 @@ TEST(placement, weighted_shares_round_up_for_current_holders_and_then_by_largest
 }
 
 TEST(placement, a_dead_node_leads_nothing_and_the_others_lead_evenly) {
-  PlacementRules rules = rules_for({1, 2, 3});
+  PlacementInput rules = rules_for({1, 2, 3});
   const Placement placement = place(rules, Placement(12));
   const auto before = spread_leaders(rules, placement, {});
   EXPECT_EQ(spread(loads(rules, before)), 0);

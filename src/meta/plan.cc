@@ -14,9 +14,9 @@ namespace {
 size_t majority(size_t voters) { return voters / 2 + 1; }
 
 // Plans the next membership change or leadership transfer of one Raft group.
-class Planner {
+class ReconcilePlanner {
  public:
-  Planner(const Group& group, const LeaderView& view) : group_(group), view_(view) {
+  ReconcilePlanner(const Group& group, const LeaderView& view) : group_(group), view_(view) {
     for (const NodeId replica : group.wanted) {
       if (!votes(replica)) {
         missing_.push_back(replica);
@@ -92,7 +92,7 @@ class Planner {
     const auto add = [&](NodeId node) {
       if (!votes(node) && !learns(node) && live(node) && view_.has_turn &&
           step.changes.size() < limits::kReplicasMax) {
-        step.changes.push_back({MemberKind::kLearner, node});
+        step.changes.push_back({MemberChangeKind::kLearner, node});
       }
     };
     for (const NodeId replica : missing_) {
@@ -104,7 +104,7 @@ class Planner {
     for (const NodeId node : view_.config.learners) {
       if (!contains(group_.wanted, node) && !contains(group_.learners, node) &&
           step.changes.size() < limits::kReplicasMax) {
-        step.changes.push_back({MemberKind::kRemove, node});
+        step.changes.push_back({MemberChangeKind::kRemove, node});
       }
     }
     if (step.changes.empty()) {
@@ -162,12 +162,13 @@ class Planner {
     ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kSwap};
     for (const NodeId replica : entering) {
       after.push_back(replica);
-      step.changes.push_back({MemberKind::kVoter, replica});
+      step.changes.push_back({MemberChangeKind::kVoter, replica});
     }
     for (const NodeId node : going) {
       std::erase(after, node);
       step.changes.push_back(
-          {contains(group_.learners, node) ? MemberKind::kLearner : MemberKind::kRemove, node});
+          {contains(group_.learners, node) ? MemberChangeKind::kLearner : MemberChangeKind::kRemove,
+           node});
     }
     if (!quorum_votes(view_.config.voters) || !quorum_votes(after)) {
       return wait(StepReason::kNoQuorum);
@@ -250,7 +251,7 @@ bool wants(const Group& group, NodeId node) {
 }  // namespace
 
 ReconcileStep next_step(const Group& group, const LeaderView& view) {
-  return Planner(group, view).run();
+  return ReconcilePlanner(group, view).run();
 }
 
 std::string_view name_of(StepReason reason) {
@@ -293,9 +294,9 @@ std::vector<GroupId> turns(const ClusterMap& map, uint32_t per_node_max) {
   return admitted;
 }
 
-ReplicaWork replica_work(const ClusterMap& map, NodeId self,
-                         const std::vector<LocalReplica>& local) {
-  ReplicaWork work;
+LocalReplicaChanges replica_work(const ClusterMap& map, NodeId self,
+                                 const std::vector<LocalReplica>& local) {
+  LocalReplicaChanges work;
   auto at = local.begin();
   for (const Group& group : map.groups) {
     while (at != local.end() && at->group < group.id) {

@@ -46,10 +46,10 @@ struct LeaderView {
 };
 
 // The values must equal those of raft::ChangeKind.
-enum class MemberKind : uint8_t { kVoter = 1, kLearner = 2, kRemove = 3 };
+enum class MemberChangeKind : uint8_t { kVoter = 1, kLearner = 2, kRemove = 3 };
 
 struct MemberChange {
-  MemberKind kind = MemberKind::kVoter;
+  MemberChangeKind kind = MemberChangeKind::kVoter;
   NodeId node;
   bool operator==(const MemberChange&) const = default;
 };
@@ -93,14 +93,14 @@ struct LocalReplica {
   Index config_index;
 };
 
-struct ReplicaWork {
+struct LocalReplicaChanges {
   std::vector<GroupId> create;
   std::vector<GroupId> destroy;
 };
 
 // The replicas that a node must create, and those that it may destroy. `local` must be sorted by
 // group.
-[[nodiscard]] ReplicaWork replica_work(const ClusterMap& map, NodeId self,
-                                       const std::vector<LocalReplica>& local);
+[[nodiscard]] LocalReplicaChanges replica_work(const ClusterMap& map, NodeId self,
+                                               const std::vector<LocalReplica>& local);
 
 }  // namespace quorate::meta

@@ -217,12 +217,12 @@ void check_rules(const Combination& made, const ReconcileStep& step) {
   const Members& old = made.view.config;
   std::vector<NodeId> after = old.voters;
   for (const MemberChange& change : step.changes) {
-    if (change.kind == MemberKind::kVoter) {
+    if (change.kind == MemberChangeKind::kVoter) {
       ASSERT_TRUE(contains(old.learners, change.node)) << "nobody votes before it has learnt";
       ASSERT_TRUE(is_live(made.view, change.node, true)) << "nor before it has caught up";
       ASSERT_TRUE(contains(made.group.wanted, change.node));
       after.push_back(change.node);
-    } else if (change.kind == MemberKind::kRemove) {
+    } else if (change.kind == MemberChangeKind::kRemove) {
       ASSERT_NE(change.node, made.view.self) << "who leads does not leave";
       ASSERT_FALSE(contains(made.group.wanted, change.node));
       std::erase(after, change.node);

@@ -435,7 +435,7 @@ Status State::take_header() {
   Reader header(bytes);
   const bool is_known = header.u8() == kFormatVersion;
   ClusterMap map;
-  FromBytes fields(header);
+  FieldDecoder fields(header);
   fields("", map);
   fields("", object_id_last_);
   if (hash != hash64(bytes) || !is_known || !header.done()) {

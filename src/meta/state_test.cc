@@ -17,8 +17,8 @@ namespace quorate::meta {
 namespace {
 
 using testing::Line;
-using testing::Script;
-using testing::ScriptError;
+using testing::TranscriptError;
+using testing::TranscriptInterpreter;
 
 std::vector<NodeId> ids(const std::string& list) {
   std::vector<NodeId> nodes;
@@ -103,7 +103,7 @@ std::string say(const Success& success) {
   return std::visit(Text(), success);
 }
 
-class MetaScript final : public Script {
+class MetaScript final : public TranscriptInterpreter {
  public:
   std::string run(const Line& line) override {
     if (line.verb == "nodes") {
@@ -125,7 +125,7 @@ class MetaScript final : public Script {
       return snapshot();
     }
     if (const std::optional<Query> query = query_of(line)) {
-      return said(state_->query(*decode_query(encode_query(*query)), Stamp()));
+      return format_answer(state_->query(*decode_query(encode_query(*query)), Stamp()));
     }
     // The command is encoded and decoded, as in production.
     const uint64_t generation = map().generation;
@@ -133,9 +133,9 @@ class MetaScript final : public Script {
     const Answer answer = apply(command_of(line));
     state_->check_invariants();
     if ((digest != state_->digest()) != (generation != map().generation)) {
-      throw ScriptError("the generation does not tell whether something changed");
+      throw TranscriptError("the generation does not tell whether something changed");
     }
-    return said(answer);
+    return format_answer(answer);
   }
 
  private:
@@ -149,7 +149,7 @@ class MetaScript final : public Script {
                                   [&](State& replica) { return replica.apply(*decoded, context); });
   }
 
-  static std::string said(const Answer& answer) {
+  static std::string format_answer(const Answer& answer) {
     return answer.ok() ? say(*answer) : answer.status().to_string();
   }
 
@@ -163,7 +163,7 @@ class MetaScript final : public Script {
         return static_cast<ServiceId>(number);
       }
     }
-    throw ScriptError("no such kind: " + name);
+    throw TranscriptError("no such kind: " + name);
   }
 
   static std::optional<Query> query_of(const Line& line) {
@@ -262,7 +262,7 @@ class MetaScript final : public Script {
     if (verb == "dead" || verb == "alive") {
       return SetNodeDead{node, verb == "dead"};
     }
-    throw ScriptError("unknown verb " + verb);
+    throw TranscriptError("unknown verb " + verb);
   }
 
   static Command bootstrap(const Line& line) {
@@ -347,7 +347,7 @@ class MetaScript final : public Script {
     }
     const Answer answer = apply(command);
     state_->check_invariants();
-    return answer.ok() ? "settled" : said(answer);
+    return answer.ok() ? "settled" : format_answer(answer);
   }
 
   std::string slots() {
@@ -360,7 +360,7 @@ class MetaScript final : public Script {
       const Group& group = *map().group(map().group_of_slot(static_cast<uint16_t>(slot)));
       const uint32_t share = share_of_slot(slot, static_cast<uint32_t>(map().groups.size()) - 1);
       if (slot < group.slot_begin || slot >= group.slot_end || group.id.value() != share + 1) {
-        throw ScriptError("slot " + std::to_string(slot) + " is at the wrong group");
+        throw TranscriptError("slot " + std::to_string(slot) + " is at the wrong group");
       }
     }
     return out;

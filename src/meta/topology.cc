@@ -427,8 +427,8 @@ namespace {
 // Returns the input for the placement functions, with the active nodes as candidates. Nodes of
 // weight zero hold no data groups, so they are included only if `meta` is set: they may still vote
 // in the meta group.
-PlacementRules rules_of(const ClusterMap& map, bool meta) {
-  PlacementRules rules;
+PlacementInput rules_of(const ClusterMap& map, bool meta) {
+  PlacementInput rules;
   rules.seed = map.settings.cluster_id;
   rules.replication = map.settings.replication;
   for (const Node& node : map.nodes) {
@@ -477,7 +477,7 @@ Status may_evict(const ClusterMap& map, NodeId id) {
       }
     }
   }
-  const PlacementRules all = rules_of(map, false);
+  const PlacementInput all = rules_of(map, false);
   std::vector<CandidateNode> living = all.nodes;
   std::erase_if(living, [](const CandidateNode& each) { return !each.may_lead; });
   if (living.size() < all.replication) {
@@ -486,8 +486,8 @@ Status may_evict(const ClusterMap& map, NodeId id) {
   if (3 * dead > members) {
     return refuse(Code::kPreconditionFailed, "more than a third of the nodes are dead");
   }
-  const FailureDomains before(all.nodes, all.replication);
-  const FailureDomains after(living, all.replication);
+  const FailureDomainLimits before(all.nodes, all.replication);
+  const FailureDomainLimits after(living, all.replication);
   if (after.in_zone_max() > before.in_zone_max() || after.on_host_max() > before.on_host_max()) {
     return refuse(Code::kPreconditionFailed,
                   "the other nodes have too few zones or hosts for its replicas");
@@ -680,7 +680,7 @@ PlacementResult Topology::replan() {
 // Chooses the voters of the meta group. Every other node that is not removed becomes a learner, so
 // that it receives the cluster map.
 void Topology::replan_meta() {
-  const PlacementRules rules = rules_of(map_, true);
+  const PlacementInput rules = rules_of(map_, true);
   if (rules.nodes.empty() || map_.groups.empty()) {
     return;
   }
@@ -700,7 +700,7 @@ void Topology::replan_meta() {
 }
 
 PlacementResult Topology::replan_data() {
-  const PlacementRules rules = rules_of(map_, false);
+  const PlacementInput rules = rules_of(map_, false);
   PlacementResult placed;
   if (rules.nodes.empty() || map_.groups.empty()) {
     return placed;
@@ -738,17 +738,17 @@ PlacementResult Topology::replan_data() {
 // be the first to report a configuration that was committed during its term.
 bool Topology::merge_report(const GroupReport& report) {
   ReportedMembership& known = map_.group(report.group)->reported;
-  const ReportedMembership& told = report.reported;
+  const ReportedMembership& new_membership = report.reported;
   const bool first = known.term.none();
   bool changed = false;
-  if (first || told.config_index > known.config_index) {
-    known.config_index = told.config_index;
-    known.members = told.members;
+  if (first || new_membership.config_index > known.config_index) {
+    known.config_index = new_membership.config_index;
+    known.members = new_membership.members;
     changed = true;
   }
-  if (told.term > known.term) {
-    known.term = told.term;
-    known.leader = told.leader;
+  if (new_membership.term > known.term) {
+    known.term = new_membership.term;
+    known.leader = new_membership.leader;
     changed = true;
   }
   return changed;

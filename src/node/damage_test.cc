@@ -18,7 +18,7 @@ TEST_F(OneNode, a_log_that_ends_before_its_commit_index_is_durably_flagged_for_d
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   const raft::Node& raft = node_->group(kGroup)->raft();
-  const wal::State state{raft.term(), NodeId(1), Index(raft.last_index().value() + 1)};
+  const wal::StoredHardState state{raft.term(), NodeId(1), Index(raft.last_index().value() + 1)};
   stop();
   life_ = world_.begin_life();
   {
@@ -144,8 +144,8 @@ TEST_F(OneNode, an_entry_is_readable_again_after_a_temporary_disk_error) {
   run_for(Duration::millis(200));
   stop();
   ASSERT_TRUE(start().ok());
-  const sim::DiskModel good = image_.model();
-  sim::DiskModel bad = good;
+  const sim::DiskParameters good = image_.model();
+  sim::DiskParameters bad = good;
   bad.read_fails_ppm = 1'000'000;
   image_.set_model(bad);
   run_for(Duration::seconds(2));
@@ -176,7 +176,7 @@ TEST_F(OneNode, an_idle_group_with_an_unreadable_entry_takes_a_snapshot) {
   run_for(Duration::seconds(2));
   ASSERT_TRUE(quiet.quiet());
   ASSERT_EQ(quiet.first_index(), Index(1));
-  sim::DiskModel bad = image_.model();
+  sim::DiskParameters bad = image_.model();
   bad.read_fails_ppm = 1'000'000;
   image_.set_model(bad);
   for (int i = 0; i < 600 && quiet.first_index() == Index(1); ++i) {

@@ -71,7 +71,7 @@ Node::Node(const Environment& world, Options settings)
       cache_(context_, {replicas_, requests_, outboxes_, turns_, storage_.failure()}, *this,
              world.registry, incarnation_at(world.clock)),
       caching_(cache_.protocol()) {
-  for (const Peer& peer : options_.initial) {
+  for (const PeerAddresses& peer : options_.initial) {
     if (peer.id != options_.id) {
       set_peer(peer.id, peer.address);
     }
@@ -83,7 +83,7 @@ Node::Node(const Environment& world, Options settings)
 Node::~Node() {
   shut_down();
   if (options_.crash_file != nullptr) {
-    CrashGuard::save_marks(context_);
+    CrashLoopGuard::save_marks(context_);
     options_.crash_file->on_clean_stop(options_.sync_crash_file);
   }
 }
@@ -137,7 +137,7 @@ uint8_t Node::meta_level() const {
 // ---- replicas -----------------------------------------------------------------------------------
 
 std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t birth, const raft::Options& options,
-                                        ReplicaState state) {
+                                        InitialReplicaState state) {
   Group::Dependencies wiring{.owner = replicas_,
                              .log = {context_, storage_, outboxes_, flushes_},
                              .turns = turns_,
@@ -246,11 +246,11 @@ void Node::complete_flush(bool has_groups) {
 
 // Tells the groups, and their leaders, that the entries of the completed flush are durable.
 void Node::acknowledge_flush() {
-  const std::vector<FlushQueue::WaitingGroup>& covered = flushes_.covered().groups;
+  const std::vector<FlushWaitQueue::WaitingGroup>& covered = flushes_.covered().groups;
   std::span<const raft::Message> messages = flushes_.covered().messages;
   for (size_t i = 0; i < covered.size(); ++i) {
     prefetch_for_work(covered.size(), i, [&](size_t n) { return group(covered[n].group); });
-    const FlushQueue::WaitingGroup& waiting = covered[i];
+    const FlushWaitQueue::WaitingGroup& waiting = covered[i];
     ASSERT(waiting.messages <= messages.size());
     // The replica may have been destroyed and recreated during the flush. The new replica does not
     // have the flushed entries, so it must not acknowledge them.
@@ -290,8 +290,8 @@ void Node::tick() {
 // after this node starts, its replicas may lack the newest entries, so the result is kUnknown until
 // they have caught up. This wait is skipped if a live peer already has a result, because
 // is_skewed_with() takes that peer's result into account.
-NodeReport::TimestampSkew Node::judge_timestamps() const {
-  using enum NodeReport::TimestampSkew;
+HeartbeatReport::TimestampSkew Node::judge_timestamps() const {
+  using enum HeartbeatReport::TimestampSkew;
   const bool is_informed = is_clock_skewed_.has_value() || peers_.has_live_peer_with(kCurrent) ||
                            peers_.has_live_peer_with(kAhead);
   const std::vector<GroupId> ids = replicas_.ids();
@@ -314,8 +314,8 @@ NodeReport::TimestampSkew Node::judge_timestamps() const {
 // Returns true if the cluster's time must be treated as wrong. `own` is the result of
 // judge_timestamps(). kUnknown counts as wrong only after a restart, because a new cluster has no
 // earlier log timestamps that could be ahead of the clock.
-bool Node::is_skewed_with(NodeReport::TimestampSkew own) const {
-  using enum NodeReport::TimestampSkew;
+bool Node::is_skewed_with(HeartbeatReport::TimestampSkew own) const {
+  using enum HeartbeatReport::TimestampSkew;
   return own == kAhead || (own == kUnknown && is_restarted_) || context_.clock.is_skewed() ||
          peers_.has_live_peer_with(kAhead);
 }
@@ -324,12 +324,12 @@ void Node::check_clock_skew() {
   // judge_timestamps() visits every group, and there may be thousands. So as long as it finds no
   // problem (kCurrent), it runs only at this interval, not with every heartbeat.
   constexpr Duration kJudgeInterval = Duration::millis(500);
-  NodeReport::TimestampSkew& own = peers_.own_report().timestamps;
-  if (own != NodeReport::TimestampSkew::kCurrent || context_.now >= judge_timestamps_at_) {
+  HeartbeatReport::TimestampSkew& own = peers_.own_report().timestamps;
+  if (own != HeartbeatReport::TimestampSkew::kCurrent || context_.now >= judge_timestamps_at_) {
     judge_timestamps_at_ = context_.now + kJudgeInterval;
     own = judge_timestamps();
   }
-  if (own != NodeReport::TimestampSkew::kUnknown) {
+  if (own != HeartbeatReport::TimestampSkew::kUnknown) {
     is_clock_skewed_ = is_skewed_with(own);
   }
 }
@@ -354,7 +354,7 @@ void Node::send_heartbeats() {
   // A leader with a hung disk must step down, because its heartbeats still prevent an election. The
   // disk counts as hung only if a quorum has committed entries that this node is still flushing.
   // Without that evidence, all disks may be slow, and another leader would be no faster.
-  const auto is_behind = [this](const FlushQueue::WaitingGroup& waiting) {
+  const auto is_behind = [this](const FlushWaitQueue::WaitingGroup& waiting) {
     const Group* const here = group(waiting.group);
     return here != nullptr && here->leads() && here->raft().commit() >= waiting.point.last;
   };
@@ -498,18 +498,18 @@ void Node::on_resized() {
 
 // ---- local reads --------------------------------------------------------------------------------
 
-state::LocalRead Node::peek(GroupId id, state::ServiceId service) {
+state::LocalReadView Node::peek(GroupId id, state::ServiceId service) {
   Group* const here = group(id);
   if (here == nullptr || !failure().ok()) {
-    return state::LocalRead{};
+    return state::LocalReadView{};
   }
   return here->state().peek(service);
 }
 
-state::LocalRead Node::read_if_leader(GroupId id, state::ServiceId service) {
+state::LocalReadView Node::read_if_leader(GroupId id, state::ServiceId service) {
   const Group* const here = group(id);
   if (here == nullptr || !here->leads()) {
-    return state::LocalRead{};
+    return state::LocalReadView{};
   }
   return read_here(id, service, {state::Consistency::kEventual, {}});
 }

@@ -12,7 +12,8 @@
 //   tick(), send_heartbeats()                         timeouts (Ticker); heartbeats (Peers)
 //
 // Invariants:
-//   1. messages that depend on durability leave only after the flush that covers them (FlushQueue).
+//   1. messages that depend on durability leave only after the flush that covers them
+//      (FlushWaitQueue).
 //   2. after a failed flush nothing is acknowledged any more: the node stops (failure()). It also
 //      stops if it cannot read a snapshot during installation, which leaves partial state behind.
 //   3. only TurnScheduler and Ticker keep pointers to groups across turns. Replicas::destroy()
@@ -34,7 +35,7 @@
 #include "node/replica/group.h"
 #include "node/replica/replicas.h"
 #include "node/replica/turn_scheduler.h"
-#include "node/request/requests.h"
+#include "node/request/request_dispatcher.h"
 #include "node/runtime/context.h"
 #include "node/runtime/peers.h"
 #include "node/runtime/ticker.h"
@@ -74,11 +75,11 @@ class Node final : public state::Proposer,
   void note_retry(std::string_view work, const Status& status) override {
     context_.retries.note(work, status);
   }
-  [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
-                                           state::ReadMode mode) override {
+  [[nodiscard]] state::LocalReadView read_here(GroupId id, state::ServiceId service,
+                                               state::ReadMode mode) override {
     return requests_.read_here(id, service, mode);
   }
-  [[nodiscard]] state::LocalRead read_if_leader(GroupId id, state::ServiceId service) override;
+  [[nodiscard]] state::LocalReadView read_if_leader(GroupId id, state::ServiceId service) override;
   [[nodiscard]] uint8_t active_level() const override {
     return std::max(context_.active_level, state::kFirstLevel);
   }
@@ -112,7 +113,7 @@ class Node final : public state::Proposer,
   void set_memory_reserve(bool has_reserve) { has_memory_reserve_ = has_reserve; }
   void set_short_of_disk(ServiceSet services) { short_of_disk_ = services; }
   // Tells the peers whether this node's own memory is short.
-  void report_memory(const NodeReport::MemoryPressure& memory) {
+  void report_memory(const HeartbeatReport::MemoryPressure& memory) {
     peers_.own_report().memory = memory;
   }
   // Tells the peers whether this node's own disk is nearly full.
@@ -128,7 +129,7 @@ class Node final : public state::Proposer,
   // ---- parts ------------------------------------------------------------------------------------
   [[nodiscard]] Replicas& replicas() { return replicas_; }
   [[nodiscard]] const Replicas& replicas() const { return replicas_; }
-  [[nodiscard]] Requests& requests() { return requests_; }
+  [[nodiscard]] RequestDispatcher& requests() { return requests_; }
   [[nodiscard]] ApplyListeners& listeners() { return listeners_; }
   [[nodiscard]] const Peers& peers() const { return peers_; }
   [[nodiscard]] const Bootstrapper& bootstrapper() const { return bootstrapper_; }
@@ -149,7 +150,7 @@ class Node final : public state::Proposer,
   [[nodiscard]] const Counters& counters() const { return context_.counters; }
   [[nodiscard]] const WriteStalls& write_stalls() const { return context_.write_stalls; }
   [[nodiscard]] const BackgroundFailures& retries() const { return context_.retries; }
-  [[nodiscard]] std::optional<RequestTimeout> request_timeout() const {
+  [[nodiscard]] std::optional<LastTimedOutRequest> request_timeout() const {
     return context_.request_timeout;
   }
   // Null if this node holds no replica of the group.
@@ -158,7 +159,7 @@ class Node final : public state::Proposer,
   [[nodiscard]] std::vector<GroupId> group_ids() const { return replicas_.ids(); }
   // Gives access to a local state machine without any consistency guarantee, for the node's own
   // statistics. It must not serve reads of clients.
-  [[nodiscard]] state::LocalRead peek(GroupId id, state::ServiceId service);
+  [[nodiscard]] state::LocalReadView peek(GroupId id, state::ServiceId service);
   // Returns the state of this node's replica of the meta group. It is null until that replica has
   // applied the entry that founded the cluster.
   [[nodiscard]] const meta::State* meta_state() const;
@@ -168,7 +169,7 @@ class Node final : public state::Proposer,
 
   // The implementation of Replicas::Delegate.
   std::unique_ptr<Group> make_group(GroupId id, uint64_t birth, const raft::Options& options,
-                                    ReplicaState state) override;
+                                    InitialReplicaState state) override;
   void on_role_changed(GroupId id) override;
   void on_destroyed(GroupId id, std::vector<WaitingRead> reads) override;
   void on_bootstrapped_late(GroupId id) override { listeners_.note_changed(id); }
@@ -182,8 +183,8 @@ class Node final : public state::Proposer,
   void tick();
   void send_heartbeats();
   void check_clock_skew();
-  [[nodiscard]] NodeReport::TimestampSkew judge_timestamps() const;
-  [[nodiscard]] bool is_skewed_with(NodeReport::TimestampSkew own) const;
+  [[nodiscard]] HeartbeatReport::TimestampSkew judge_timestamps() const;
+  [[nodiscard]] bool is_skewed_with(HeartbeatReport::TimestampSkew own) const;
   void on_item(NodeId from, const rpc::FrameItem& item);
   void on_resized();
   [[nodiscard]] uint8_t meta_level() const;
@@ -197,11 +198,11 @@ class Node final : public state::Proposer,
   PeerOutboxes outboxes_;
   Peers peers_;
   Ticker ticker_;
-  FlushQueue flushes_;
-  FlushTimes flush_times_;
+  FlushWaitQueue flushes_;
+  FlushLatencies flush_times_;
   ApplyListeners listeners_;
   TurnScheduler turns_;
-  Requests requests_;
+  RequestDispatcher requests_;
   NodeCache cache_;
   CacheProtocol& caching_;  // owned by cache_
   ServiceSet short_of_memory_;

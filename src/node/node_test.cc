@@ -169,8 +169,8 @@ class Alarm : public kv::State {
   [[nodiscard]] Stamp next_due() const {
     return usage().keys == 1 ? Stamp::from_micros(1) : Stamp::never();
   }
-  [[nodiscard]] state::ExpiryStep due_step(Stamp, const state::HeartbeatView&) const {
-    state::ExpiryStep step;
+  [[nodiscard]] state::ExpiryDecision due_step(Stamp, const state::HeartbeatView&) const {
+    state::ExpiryDecision step;
     kv::encode(kv::Put{.key = "alarm", .value = "rang"}, step.command);
     return step;
   }
@@ -244,7 +244,7 @@ TEST_F(OneNode, spare_log_files_make_room_for_a_snapshot_on_a_full_disk) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return leads(id); }));
   ASSERT_GT(spares(), 5);
-  sim::DiskModel full = image_.model();
+  sim::DiskParameters full = image_.model();
   full.capacity_bytes = image_.bytes() + 100'000;
   image_.set_model(full);
   EXPECT_TRUE(put_until_snapshot());

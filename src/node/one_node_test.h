@@ -63,7 +63,7 @@ class OneNode : public ::testing::Test {
         Node::open({*clock_, *timer_, *disk_, *net_, registry_}, options_);
     RETURN_IF_ERROR(opened);
     node_ = std::move(*opened);
-    node_->activate_level(registry_.level());  // there is no Placement that could finalize
+    node_->activate_level(registry_.level());  // there is no PlacementDriver that could finalize
     kv_ = std::make_unique<kv::Api>(*node_);
     return Status::success();
   }
@@ -170,7 +170,7 @@ class OneNode : public ::testing::Test {
 
   sim::World world_{3};
   sim::Network network_{world_};
-  sim::ClockModel clock_model_{world_};
+  sim::DriftingClock clock_model_{world_};
   sim::DiskImage image_{world_};
   sim::IncarnationId life_;
   state::Registry registry_;

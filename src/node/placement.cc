@@ -71,16 +71,17 @@ bool is_balanced(const meta::ClusterMap& map, const meta::Group& wanted, NodeId 
   return preferred.none() || preferred == leader;
 }
 
-static_assert(static_cast<int>(meta::MemberKind::kVoter) ==
+static_assert(static_cast<int>(meta::MemberChangeKind::kVoter) ==
               static_cast<int>(raft::ChangeKind::kAddVoter));
-static_assert(static_cast<int>(meta::MemberKind::kLearner) ==
+static_assert(static_cast<int>(meta::MemberChangeKind::kLearner) ==
               static_cast<int>(raft::ChangeKind::kAddLearner));
-static_assert(static_cast<int>(meta::MemberKind::kRemove) ==
+static_assert(static_cast<int>(meta::MemberChangeKind::kRemove) ==
               static_cast<int>(raft::ChangeKind::kRemove));
 
 }  // namespace
 
-Placement::Placement(Node& node, env::Clock& clock, env::Timer& timer, PlacementOptions options)
+PlacementDriver::PlacementDriver(Node& node, env::Clock& clock, env::Timer& timer,
+                                 PlacementOptions options)
     : node_(node),
       clock_(clock),
       timer_(timer),
@@ -99,14 +100,14 @@ Placement::Placement(Node& node, env::Clock& clock, env::Timer& timer, Placement
   arm();
 }
 
-Placement::~Placement() {
+PlacementDriver::~PlacementDriver() {
   lifetime_.end();
   timer_.cancel(reconcile_timer_);
   node_.listeners().set_observer(nullptr);
   node_.requests().set_routes(nullptr);
 }
 
-void Placement::arm() {
+void PlacementDriver::arm() {
   const Instant now = clock_.now();
   Duration pause;
   if (now < expedited_until_) {
@@ -124,7 +125,7 @@ void Placement::arm() {
   }));
 }
 
-void Placement::expedite() {
+void PlacementDriver::expedite() {
   const Instant now = clock_.now();
   expedited_until_ = now + options_.reconcile_interval * 2;
   if (reconcile_timer_ != env::TimerId::kNone &&
@@ -134,9 +135,9 @@ void Placement::expedite() {
   }
 }
 
-const meta::State* Placement::state() const { return node_.meta_state(); }
+const meta::State* PlacementDriver::state() const { return node_.meta_state(); }
 
-const meta::ClusterMap* Placement::map() const {
+const meta::ClusterMap* PlacementDriver::map() const {
   const meta::State* const known = state();
   if (known == nullptr) {
     return nullptr;
@@ -144,12 +145,12 @@ const meta::ClusterMap* Placement::map() const {
   return &known->map();
 }
 
-bool Placement::leads(GroupId group) const {
+bool PlacementDriver::leads(GroupId group) const {
   const Group* const here = node_.group(group);
   return here != nullptr && here->leads();
 }
 
-meta::StepReason Placement::reason(GroupId group) const {
+meta::StepReason PlacementDriver::reason(GroupId group) const {
   const auto found = led_.find(group);
   if (found == led_.end()) {
     return meta::StepReason::kAsWanted;
@@ -157,7 +158,7 @@ meta::StepReason Placement::reason(GroupId group) const {
   return found->second.reason;
 }
 
-void Placement::reconcile() {
+void PlacementDriver::reconcile() {
   now_ = clock_.now();
   if (!node_.failure().ok()) {
     return;
@@ -197,7 +198,7 @@ void Placement::reconcile() {
 
 // ---- as any node -------------------------------------------------------------------------------
 
-void Placement::adopt(const meta::ClusterMap& map) {
+void PlacementDriver::adopt(const meta::ClusterMap& map) {
   generation_ = map.generation;
   expedite();
   adopt_peers(map);
@@ -222,7 +223,7 @@ void Placement::adopt(const meta::ClusterMap& map) {
   }
 }
 
-void Placement::adopt_peers(const meta::ClusterMap& map) {
+void PlacementDriver::adopt_peers(const meta::ClusterMap& map) {
   for (const meta::Node& peer : map.nodes) {
     if (peer.id == node_.id()) {
       continue;
@@ -237,13 +238,13 @@ void Placement::adopt_peers(const meta::ClusterMap& map) {
   }
 }
 
-void Placement::keep_replicas(const meta::ClusterMap& map) {
+void PlacementDriver::keep_replicas(const meta::ClusterMap& map) {
   std::vector<meta::LocalReplica> local;
   for (const GroupId id : node_.group_ids()) {
     const raft::Node& raft = node_.group(id)->raft();
     local.push_back({id, std::min(raft.config_index(), raft.commit())});
   }
-  const meta::ReplicaWork work = meta::replica_work(map, node_.id(), local);
+  const meta::LocalReplicaChanges work = meta::replica_work(map, node_.id(), local);
   node_.replicas().create(work.create);
   if (!work.create.empty() && node_.group(work.create.back()) == nullptr) {
     node_.note_retry("placement", Status(Code::kUnavailable, "a replica cannot be created"));
@@ -257,7 +258,7 @@ void Placement::keep_replicas(const meta::ClusterMap& map) {
   leaving_ = std::move(leaving);
 }
 
-void Placement::destroy_due(const meta::ClusterMap& map) {
+void PlacementDriver::destroy_due(const meta::ClusterMap& map) {
   if (leaving_.empty()) {
     return;
   }
@@ -275,7 +276,7 @@ void Placement::destroy_due(const meta::ClusterMap& map) {
   }
 }
 
-void Placement::keep_self(const meta::ClusterMap& map) {
+void PlacementDriver::keep_self(const meta::ClusterMap& map) {
   const meta::Node* const self = map.node(node_.id());
   if (self == nullptr || self->state == meta::NodeState::kRemoved) {
     return;
@@ -291,7 +292,7 @@ void Placement::keep_self(const meta::ClusterMap& map) {
   }
 }
 
-bool Placement::removed() const {
+bool PlacementDriver::removed() const {
   const meta::ClusterMap* const map = this->map();
   const meta::Node* const self = map == nullptr ? nullptr : map->node(node_.id());
   return node_.peers().is_removed() ||
@@ -302,7 +303,7 @@ bool Placement::removed() const {
 // group may still need this node's vote to commit the membership change that drops the node. So the
 // node keeps running while any local replica is a voter and knows a leader. Such a replica has
 // probably not been dropped yet.
-bool Placement::is_needed() const {
+bool PlacementDriver::is_needed() const {
   if (!removed()) {
     return true;
   }
@@ -315,7 +316,7 @@ bool Placement::is_needed() const {
   });
 }
 
-std::vector<NodeId> Placement::routes(GroupId id) const {
+std::vector<NodeId> PlacementDriver::routes(GroupId id) const {
   const meta::ClusterMap* const map = this->map();
   const meta::Group* const group = map == nullptr ? nullptr : map->group(id);
   std::vector<NodeId> nodes;
@@ -339,7 +340,7 @@ std::vector<NodeId> Placement::routes(GroupId id) const {
 
 // ---- as a group's leader -----------------------------------------------------------------------
 
-bool Placement::reconcile_group(const meta::Group& wanted, bool may_balance) {
+bool PlacementDriver::reconcile_group(const meta::Group& wanted, bool may_balance) {
   Group& group = *node_.group(wanted.id);
   LedGroup& led = led_[wanted.id];
   if (led.term != group.raft().term()) {
@@ -362,8 +363,8 @@ bool Placement::reconcile_group(const meta::Group& wanted, bool may_balance) {
     unbalanced_.insert(wanted.id);
   }
   execute_step(step, group, led);
-  const bool told = reports_.empty() || reports_.back().group != wanted.id;
-  if (was_seen && step.reason == meta::StepReason::kAsWanted && told) {
+  const bool is_reported = reports_.empty() || reports_.back().group != wanted.id;
+  if (was_seen && step.reason == meta::StepReason::kAsWanted && is_reported) {
     unreconciled_.erase(wanted.id);
   }
   return step.kind == meta::StepKind::kTransfer && step.reason == meta::StepReason::kBalance;
@@ -371,7 +372,7 @@ bool Placement::reconcile_group(const meta::Group& wanted, bool may_balance) {
 
 // Transfers a few leaderships to the nodes that the map prefers. It continues after the group that
 // the last call handled, so that a group that cannot be transferred does not starve the others.
-void Placement::balance(const meta::ClusterMap& map) {
+void PlacementDriver::balance(const meta::ClusterMap& map) {
   if (unbalanced_.empty() || now_ < next_balance_) {
     return;
   }
@@ -397,7 +398,7 @@ void Placement::balance(const meta::ClusterMap& map) {
     // Do not transfer leadership to a node that is receiving snapshots, or would be a worse leader.
     meta::Group target = *wanted;
     target.preferred = preferred_leader(map, *wanted, node_.id());
-    const NodeReport report = node_.peers().report_of(target.preferred);
+    const HeartbeatReport report = node_.peers().report_of(target.preferred);
     if (arriving_.contains(target.preferred) ||
         !report.can_succeed(node_.peers().report_of(node_.id()))) {
       continue;
@@ -410,8 +411,8 @@ void Placement::balance(const meta::ClusterMap& map) {
   }
 }
 
-meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& group,
-                                    const LedGroup& led, bool may_balance) const {
+meta::LeaderView PlacementDriver::view_of(const meta::Group& wanted, const Group& group,
+                                          const LedGroup& led, bool may_balance) const {
   const raft::Node& raft = group.raft();
   meta::LeaderView view;
   view.self = node_.id();
@@ -440,7 +441,7 @@ meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& grou
   return view;
 }
 
-void Placement::execute_step(const meta::ReconcileStep& step, Group& group, LedGroup& led) {
+void PlacementDriver::execute_step(const meta::ReconcileStep& step, Group& group, LedGroup& led) {
   switch (step.kind) {
     case meta::StepKind::kNone: return;
     case meta::StepKind::kChange:
@@ -458,7 +459,7 @@ void Placement::execute_step(const meta::ReconcileStep& step, Group& group, LedG
   }
 }
 
-void Placement::note_report(const meta::Group& wanted, const Group& group) {
+void PlacementDriver::note_report(const meta::Group& wanted, const Group& group) {
   const raft::Node& raft = group.raft();
   const meta::ReportedMembership& known = wanted.reported;
   const bool is_newer = raft.term() > known.term || raft.config_index() > known.config_index;
@@ -468,7 +469,7 @@ void Placement::note_report(const meta::Group& wanted, const Group& group) {
   }
 }
 
-void Placement::send_reports() {
+void PlacementDriver::send_reports() {
   if (reports_.empty() || reporting_) {
     reports_.clear();  // later passes rebuild the reports that the cluster map still lacks
     return;
@@ -489,7 +490,7 @@ void Placement::send_reports() {
 // format level that all founding nodes support. Does nothing until this leader has applied the
 // entries of earlier terms, which may already contain a Bootstrap. A second Bootstrap could have a
 // higher level, and would then raise the cluster's format level without the operator asking for it.
-void Placement::found_cluster() {
+void PlacementDriver::found_cluster() {
   const Group* const here = node_.group(meta::kMetaGroup);
   if (!leads(meta::kMetaGroup) || saying_ ||
       here->raft().term_at(here->applied()) != here->raft().term()) {
@@ -508,7 +509,7 @@ void Placement::found_cluster() {
   }
 }
 
-void Placement::watch_nodes(const meta::ClusterMap& map) {
+void PlacementDriver::watch_nodes(const meta::ClusterMap& map) {
   if (!leads(meta::kMetaGroup)) {
     health_.clear();
     return;
@@ -518,7 +519,7 @@ void Placement::watch_nodes(const meta::ClusterMap& map) {
       continue;
     }
     const bool alive = node_.peers().is_alive(node.id);
-    Health& health = health_[node.id];
+    NodeLiveness& health = health_[node.id];
     if (health.alive != alive || health.since == Instant()) {
       health = {alive, now_};
     }
@@ -538,7 +539,7 @@ void Placement::watch_nodes(const meta::ClusterMap& map) {
 // Nothing is evicted until every node's `dead` flag in the cluster map is up to date. Otherwise
 // may_evict(), which sees only the map, could count on nodes that a network partition has just cut
 // off.
-void Placement::evict(const meta::ClusterMap& map) {
+void PlacementDriver::evict(const meta::ClusterMap& map) {
   const bool is_map_behind = std::ranges::any_of(map.nodes, [this](const meta::Node& node) {
     const bool is_watched =
         node.state == meta::NodeState::kActive || node.state == meta::NodeState::kDraining;
@@ -558,7 +559,7 @@ void Placement::evict(const meta::ClusterMap& map) {
 
 // ---- commands to the meta group ----------------------------------------------------------------
 
-void Placement::say(const meta::Command& command) {
+void PlacementDriver::say(const meta::Command& command) {
   if (!saying_) {
     saying_ = true;
     propose(
@@ -573,7 +574,7 @@ void Placement::say(const meta::Command& command) {
 
 // If a command to the meta group has failed, records the failure for the log and the metrics. A
 // later reconcile pass resends the command if necessary.
-void Placement::note(const meta::Answer& answer) {
+void PlacementDriver::note(const meta::Answer& answer) {
   if (!answer.ok()) {
     node_.note_retry("placement", answer.status());
   }
@@ -583,7 +584,7 @@ void Placement::note(const meta::Answer& answer) {
 // That is enough, because the cluster's active level is the highest level of any entry in the meta
 // group's log. The no-op also locks out older releases: an old node halts when it reaches that
 // entry, even if the node started with an empty data directory.
-void Placement::finalize_upgrade(Done done) {
+void PlacementDriver::finalize_upgrade(Done done) {
   const meta::ClusterMap* const known = map();
   if (known == nullptr) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
@@ -619,8 +620,8 @@ void Placement::finalize_upgrade(Done done) {
 
 // Sends a command to the meta group, marked with the format level `level`. It bypasses
 // Node::propose(), which would refuse a level that the cluster has not enabled yet.
-void Placement::propose_at_level(const meta::Command& command, uint8_t level, Done done,
-                                 bool is_internal) {
+void PlacementDriver::propose_at_level(const meta::Command& command, uint8_t level, Done done,
+                                       bool is_internal) {
   const std::string body = meta::encode_command(command);
   node_.requests().propose(
       {.group = meta::kMetaGroup,
@@ -636,7 +637,7 @@ void Placement::propose_at_level(const meta::Command& command, uint8_t level, Do
       }));
 }
 
-void Placement::propose(const meta::Command& command, Done done, bool is_internal) {
+void PlacementDriver::propose(const meta::Command& command, Done done, bool is_internal) {
   propose_at_level(command, 0, std::move(done), is_internal);
 }
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Placement: moves replicas to where the meta group wants them.
+// PlacementDriver: moves replicas to where the meta group wants them.
 //
-// Every node runs a Placement. It reads the wanted placement (the "map") from its local replica of
-// the meta group, so it needs no leader and no messages for that. It then does this node's share of
-// the work:
+// Every node runs a PlacementDriver. It reads the wanted placement (the "map") from its local
+// replica of the meta group, so it needs no leader and no messages for that. It then does this
+// node's share of the work:
 //
 //   every node          updates its peers and routes, creates and destroys replicas, announces
 //                       itself after joining (ActivateNode), and reports a new address or site
@@ -69,18 +69,18 @@ struct PlacementOptions {
   Duration exit_after = Duration::seconds(5);
 };
 
-class Placement {
+class PlacementDriver {
  public:
   using Done = UniqueFunction<void(meta::Answer)>;
 
-  // Registers this Placement with `node`. `node` must outlive the Placement. The node notifies the
-  // Placement when a local group changes, and the Placement tells the node where each group's
-  // replicas are. A node without a replica of the meta group (group 0) creates an empty replica,
-  // and waits to be added as a member.
-  Placement(Node& node, env::Clock& clock, env::Timer& timer, PlacementOptions options);
-  ~Placement();
-  Placement(const Placement&) = delete;
-  Placement& operator=(const Placement&) = delete;
+  // Registers this PlacementDriver with `node`. `node` must outlive the PlacementDriver. The node
+  // notifies the PlacementDriver when a local group changes, and the PlacementDriver tells the node
+  // where each group's replicas are. A node without a replica of the meta group (group 0) creates
+  // an empty replica, and waits to be added as a member.
+  PlacementDriver(Node& node, env::Clock& clock, env::Timer& timer, PlacementOptions options);
+  ~PlacementDriver();
+  PlacementDriver(const PlacementDriver&) = delete;
+  PlacementDriver& operator=(const PlacementDriver&) = delete;
 
   // Returns the cluster map from this node's replica of group 0, or null if this node has no map
   // yet. The pointer is valid only until the event loop continues.
@@ -119,7 +119,7 @@ class Placement {
     Instant balance_at;
     meta::StepReason reason = meta::StepReason::kAsWanted;
   };
-  struct Health {
+  struct NodeLiveness {
     bool alive = false;
     Instant since;
   };
@@ -176,7 +176,7 @@ class Placement {
   std::set<NodeId> arriving_;     // nodes that still wait for replicas
   std::map<GroupId, LedGroup> led_;
   std::map<GroupId, Instant> leaving_;  // replicas that may be destroyed, and since when
-  std::map<NodeId, Health> health_;
+  std::map<NodeId, NodeLiveness> health_;
   Instant next_balance_;
   Instant needed_at_;  // when the cluster or a group last needed this node
   std::vector<meta::GroupReport> reports_;

@@ -27,7 +27,7 @@ constexpr uint32_t kGroups = 6;
 struct Machine {
   explicit Machine(sim::World& world) : clock_model(world), image(world) {}
 
-  sim::ClockModel clock_model;
+  sim::DriftingClock clock_model;
   sim::DiskImage image;
   sim::IncarnationId life;
   state::Registry registry;
@@ -37,7 +37,7 @@ struct Machine {
   std::unique_ptr<sim::Disk> disk;
   std::unique_ptr<kv::Api> kv;
   std::unique_ptr<Node> node;
-  std::unique_ptr<Placement> placement;
+  std::unique_ptr<PlacementDriver> placement;
 };
 
 class TestCluster {
@@ -97,8 +97,8 @@ class TestCluster {
     placement.dead_after = Duration::seconds(2);
     placement.balance_after = Duration::seconds(1);
     placement.destroy_after = Duration::seconds(1);
-    machine->placement =
-        std::make_unique<Placement>(*machine->node, *machine->clock, *machine->timer, placement);
+    machine->placement = std::make_unique<PlacementDriver>(*machine->node, *machine->clock,
+                                                           *machine->timer, placement);
     return Status::success();
   }
 

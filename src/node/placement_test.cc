@@ -85,12 +85,12 @@ class UpgradeTest : public PlacementTest {
   }
   std::string finalize(uint32_t at) {
     run_for_seconds(3);
-    std::string said = "no answer";
+    std::string printed = "no answer";
     machines_.at(NodeId(at))->placement->finalize_upgrade([&](const meta::Answer& answer) {
-      said = answer.status().message();
+      printed = answer.status().message();
     });
     run_for_seconds(3);
-    return said;
+    return printed;
   }
   bool is_active(uint8_t level) {
     return std::ranges::all_of(machines_, [level](const auto& each) {
@@ -192,7 +192,7 @@ TEST_F(PlacementTest, a_follower_applies_a_bounded_amount_per_loop_iteration) {
 TEST_F(PlacementTest, a_node_whose_disk_hangs_delays_no_write_and_soon_leads_nothing) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   Machine& hung = *machines_.at(NodeId(2));
-  sim::DiskModel stuck;
+  sim::DiskParameters stuck;
   stuck.sync_min = stuck.sync_max = Duration::seconds(3'600);
   hung.image.set_model(stuck);
   ASSERT_GT(hung.node->replicas().led(), 0u);
@@ -201,7 +201,7 @@ TEST_F(PlacementTest, a_node_whose_disk_hangs_delays_no_write_and_soon_leads_not
   EXPECT_GT(hung.node->replicas().led(), 0u) << "a disk may be slow for a moment";
   EXPECT_TRUE(run_until(Duration::seconds(2), [&] { return hung.node->replicas().led() == 0; }));
   EXPECT_FALSE(run_until(Duration::seconds(20), [&] { return hung.node->replicas().led() > 0; }));
-  hung.image.set_model(sim::DiskModel());
+  hung.image.set_model(sim::DiskParameters());
 }
 
 // Each read may block on the disk, and would stall all groups of the node.
@@ -257,7 +257,7 @@ TEST(placement_of_quiet_groups, a_live_node_that_is_removed_by_force_leaves_its_
   ASSERT_NO_FATAL_FAILURE(take_in_a_fourth_and_rest(cluster));
   cluster.removed_ = {NodeId(4)};
   ASSERT_TRUE(cluster.command(NodeId(1), meta::RemoveNode{NodeId(4), true}).ok());
-  const Placement& placement = *cluster.machines_.at(NodeId(4))->placement;
+  const PlacementDriver& placement = *cluster.machines_.at(NodeId(4))->placement;
   EXPECT_TRUE(cluster.run_until(Duration::seconds(30), [&] { return placement.may_exit(); }));
   EXPECT_TRUE(cluster.settles(Duration::seconds(10))) << cluster.unfinished();
 }
@@ -365,7 +365,7 @@ TEST_F(PlacementTest, a_node_learns_of_its_removal_even_if_it_was_offline) {
   })) << unfinished();
   start(NodeId(5));
   for (const NodeId id : removed_) {
-    const Placement& placement = *machines_.at(id)->placement;
+    const PlacementDriver& placement = *machines_.at(id)->placement;
     EXPECT_TRUE(run_until(Duration::seconds(3), [&] { return placement.removed(); })) << id.value();
     EXPECT_TRUE(run_until(Duration::seconds(10), [&] { return placement.may_exit(); }))
         << id.value();
@@ -380,7 +380,7 @@ TEST_F(PlacementTest, a_force_removed_node_does_not_exit_while_a_quorum_depends_
   removed_ = {NodeId(3)};
   while (!command(NodeId(1), meta::RemoveNode{NodeId(3), true}).ok()) {
   }  // node 2 may have led group 0
-  const Placement& placement = *machines_.at(NodeId(3))->placement;
+  const PlacementDriver& placement = *machines_.at(NodeId(3))->placement;
   ASSERT_TRUE(run_until(Duration::seconds(3), [&] { return placement.removed(); }));
   EXPECT_FALSE(run_until(Duration::seconds(20), [&] { return placement.may_exit(); }));
   start(NodeId(2));

@@ -55,7 +55,7 @@ class Receiver : public OneNode {
     piece.last = end == bytes.size();
     piece.checksum = piece.last ? crc32c(bytes) : 0;
     node_->group(id)->step(
-        {NodeId(2), NodeId(1), Term(5), raft::Snapshot{raft::Boxed(std::move(piece))}},
+        {NodeId(2), NodeId(1), Term(5), raft::InstallSnapshot{raft::Boxed(std::move(piece))}},
         clock_->now());
   }
   std::vector<std::string> snapshots_of(GroupId id) {
@@ -203,7 +203,7 @@ TEST_F(Receiver, placement_never_exposes_partly_restored_cluster_metadata) {
   constexpr GroupId kMeta(0);
   options_.snapshot_step_bytes = 100;
   replace(kMeta);
-  Placement placement(*node_, *clock_, *timer_, {});
+  PlacementDriver placement(*node_, *clock_, *timer_, {});
   state::GroupMachine machine(registry_, kMeta);
   meta::Principal last;
   std::vector<meta::Command> commands = {*node_->bootstrapper().first_map()};

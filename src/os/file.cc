@@ -120,9 +120,9 @@ void advance(std::vector<iovec>& vectors, size_t& first, size_t done) {
   }
 }
 
-class PlainEngine final : public IoEngine {
+class BlockingIoEngine final : public IoEngine {
  public:
-  explicit PlainEngine(Loop& loop) : loop_(loop) {}
+  explicit BlockingIoEngine(Loop& loop) : loop_(loop) {}
 
   void schedule(const std::shared_ptr<FileState>& file) override {
     if (lifetime_.has_ended() || std::exchange(file->scheduled, true)) {
@@ -142,7 +142,7 @@ class PlainEngine final : public IoEngine {
  private:
   void run() {
     deferred_ = false;
-    const ObjectLifetime::Observer alive = lifetime_.observe();
+    const ObjectLifetime::AliveToken alive = lifetime_.observe();
     std::vector<std::shared_ptr<FileState>> files;
     files.swap(files_);
     for (const std::shared_ptr<FileState>& file : files) {
@@ -218,7 +218,7 @@ FileState::~FileState() {
 
 size_t IoEngine::count(const FileState& file) {
   size_t bytes = 0;
-  for (const FileState::Write& write : file.queued) {
+  for (const FileState::QueuedWrite& write : file.queued) {
     for (const std::string_view piece : write.pieces) {
       bytes += piece.size();
     }
@@ -233,7 +233,7 @@ bool FileState::write_batch() {
   running.swap(queued);
   past.forget();
   bool sync = false;
-  for (Write& write : running) {
+  for (QueuedWrite& write : running) {
     if (broken.ok()) {
       write.status = write_all(descriptor, write.offset, write.pieces);
     } else {
@@ -286,7 +286,7 @@ void FileState::finish_sync(const Status& status) {
     return;
   }
   broken = status;
-  for (Write& write : running) {
+  for (QueuedWrite& write : running) {
     if (write.status.ok() && write.sync == env::SyncMode::kData) {
       write.status = status;
     }
@@ -295,10 +295,10 @@ void FileState::finish_sync(const Status& status) {
 
 size_t FileState::run_callbacks() {
   ASSERT(!syncing, "callbacks must not run before the sync has completed");
-  std::vector<Write> finished;
+  std::vector<QueuedWrite> finished;
   finished.swap(running);
   size_t failures = 0;
-  for (Write& write : finished) {
+  for (QueuedWrite& write : finished) {
     if (!write.status.ok()) {
       ++failures;
     }
@@ -314,14 +314,14 @@ size_t FileState::run_callbacks() {
 }
 
 std::shared_ptr<IoEngine> make_plain_engine(Loop& loop) {
-  return std::make_shared<PlainEngine>(loop);
+  return std::make_shared<BlockingIoEngine>(loop);
 }
 
 // ---- direct I/O --------------------------------------------------------------------------------
 
-DirectWriter::~DirectWriter() { release(); }
+DirectIoWriter::~DirectIoWriter() { release(); }
 
-void DirectWriter::release() {
+void DirectIoWriter::release() {
   if (descriptor_ >= 0) {
     ::close(descriptor_);
     descriptor_ = kNotAsked;
@@ -331,12 +331,12 @@ void DirectWriter::release() {
   knows_end_ = false;
 }
 
-void DirectWriter::forbid() {
+void DirectIoWriter::forbid() {
   release();
   descriptor_ = kForbidden;
 }
 
-bool DirectWriter::open(int file) {
+bool DirectIoWriter::open(int file) {
   if (descriptor_ == kNotAsked) {
     const std::string self = "/proc/self/fd/" + std::to_string(file);
     const int direct = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
@@ -349,7 +349,7 @@ bool DirectWriter::open(int file) {
   return descriptor_ >= 0;
 }
 
-bool DirectWriter::make_room(uint64_t bytes) {
+bool DirectIoWriter::make_room(uint64_t bytes) {
   if (bytes <= capacity_) {
     return true;
   }
@@ -367,7 +367,7 @@ bool DirectWriter::make_room(uint64_t bytes) {
   return true;
 }
 
-bool DirectWriter::lay(int file, uint64_t offset, const std::vector<std::string_view>& pieces) {
+bool DirectIoWriter::lay(int file, uint64_t offset, const std::vector<std::string_view>& pieces) {
   uint64_t bytes = offset % kBlock;
   const uint64_t head = bytes;
   for (const std::string_view piece : pieces) {
@@ -387,7 +387,7 @@ bool DirectWriter::lay(int file, uint64_t offset, const std::vector<std::string_
   return true;
 }
 
-bool DirectWriter::take_head(int file, uint64_t block, uint64_t bytes) {
+bool DirectIoWriter::take_head(int file, uint64_t block, uint64_t bytes) {
   if (bytes == 0) {
     return true;
   }
@@ -399,7 +399,7 @@ bool DirectWriter::take_head(int file, uint64_t block, uint64_t bytes) {
          static_cast<ssize_t>(bytes);
 }
 
-size_t DirectWriter::show(uint64_t offset, std::span<char> out, size_t filled) const {
+size_t DirectIoWriter::show(uint64_t offset, std::span<char> out, size_t filled) const {
   const uint64_t begin = std::max(offset, offset_);
   const uint64_t end = std::min(offset + out.size(), offset_ + size_);
   if (begin >= end || begin > offset + filled) {
@@ -509,7 +509,7 @@ Result<size_t> File::read(uint64_t offset, std::span<char> out) {
 void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
                  WriteDone done) {
   state_->queued.push_back(
-      FileState::Write{offset, std::move(pieces), sync, std::move(done), Status()});
+      FileState::QueuedWrite{offset, std::move(pieces), sync, std::move(done), Status()});
   engine_->schedule(state_);
 }
 

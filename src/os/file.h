@@ -60,12 +60,12 @@ namespace quorate::os {
 // The head is the part of the first block before `offset`. It is remembered from the previous write
 // or read from the file, and is rewritten unchanged, just as the page cache would rewrite it. A
 // write that does not end at the end of a block goes through the page cache.
-class DirectWriter {
+class DirectIoWriter {
  public:
-  ~DirectWriter();
-  DirectWriter() = default;
-  DirectWriter(const DirectWriter&) = delete;
-  DirectWriter& operator=(const DirectWriter&) = delete;
+  ~DirectIoWriter();
+  DirectIoWriter() = default;
+  DirectIoWriter(const DirectIoWriter&) = delete;
+  DirectIoWriter& operator=(const DirectIoWriter&) = delete;
 
   // The maximum size of a direct write. For longer writes, direct I/O brings no gain.
   static constexpr uint64_t kBytesMax = 1024 * 1024;
@@ -112,7 +112,7 @@ class DirectWriter {
 
 // The state that a file and the engine share. It outlives the File while the engine holds it.
 struct FileState {
-  struct Write {
+  struct QueuedWrite {
     uint64_t offset;
     std::vector<std::string_view> pieces;
     env::SyncMode sync;
@@ -150,10 +150,10 @@ struct FileState {
   std::unique_ptr<char, void (*)(void*)> aligned{nullptr, std::free};
   static constexpr int kNotAsked = -1;
   static constexpr int kNone = -2;  // direct I/O is not available for this file
-  std::vector<Write> queued;
-  std::vector<Write> running;
+  std::vector<QueuedWrite> queued;
+  std::vector<QueuedWrite> running;
   // The buffer for direct writes, which bypass the page cache.
-  DirectWriter past;
+  DirectIoWriter past;
   bool is_direct_write = false;  // true while `running` is a direct write from the buffer `past`
   bool unsynced = true;          // earlier writes, even of another process, may be unsynced
   Status broken;

@@ -405,7 +405,7 @@ void PeerLink::end(CloseReason reason) {
   }
   const auto self = shared_from_this();
   shut();
-  if (LinkOwner* const owner = std::exchange(owner_, nullptr); owner != nullptr) {
+  if (LinkDelegate* const owner = std::exchange(owner_, nullptr); owner != nullptr) {
     owner->on_closed(*this, reason);
   }
 }

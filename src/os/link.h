@@ -49,9 +49,9 @@ enum class CloseReason : uint8_t {
   kOversized,
 };
 
-class LinkOwner {
+class LinkDelegate {
  public:
-  virtual ~LinkOwner() = default;
+  virtual ~LinkDelegate() = default;
   // Called with the peer's handshake message. Returns nullopt to accept the link, or the reason for
   // closing it.
   [[nodiscard]] virtual std::optional<CloseReason> on_hello(PeerLink& link, const Hello& hello) = 0;
@@ -66,7 +66,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   using TlsContext = std::shared_ptr<boost::asio::ssl::context>;
   struct LinkOptions {
     Loop& loop;
-    LinkOwner& owner;
+    LinkDelegate& owner;
     Net::Counters& counters;
     TlsContext tls;    // null without TLS
     Hello hello;       // the hello to send
@@ -92,7 +92,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   // pushed with kFirst.
   enum class SendPriority : uint8_t { kInTurn, kFirst };
   void push(std::string frame, SendPriority order = SendPriority::kInTurn);
-  // Writes the queued frames. Never invokes a LinkOwner callback.
+  // Writes the queued frames. Never invokes a LinkDelegate callback.
   void flush();
   // Called once per keepalive interval. Sends a keepalive if nothing else was sent, and ends the
   // link after `silent_ticks_max` calls without any data from the other side.
@@ -137,7 +137,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   void sent(size_t size);
 
   LinkOptions setup_;
-  LinkOwner* owner_;  // nullptr once closed
+  LinkDelegate* owner_;  // nullptr once closed
   Socket socket_;
   boost::asio::ip::tcp::resolver resolver_;
   std::optional<boost::asio::ssl::stream<Socket&>> tls_;

@@ -325,7 +325,7 @@ void Loop::listen_for_alarm() {
                                   });
 }
 
-struct Signals::SignalWaiter : std::enable_shared_from_this<SignalWaiter> {
+struct SignalWatcher::SignalWaiter : std::enable_shared_from_this<SignalWaiter> {
   SignalWaiter(Loop& loop, Callback call) : set(loop.context()), callback(std::move(call)) {}
 
   void wait() {
@@ -345,7 +345,7 @@ struct Signals::SignalWaiter : std::enable_shared_from_this<SignalWaiter> {
   bool active = true;
 };
 
-Signals::Signals(Loop& loop, std::initializer_list<int> signals, Callback callback)
+SignalWatcher::SignalWatcher(Loop& loop, std::initializer_list<int> signals, Callback callback)
     : watch_(std::make_shared<SignalWaiter>(loop, std::move(callback))) {
   for (const int signal : signals) {
     watch_->set.add(signal);
@@ -353,7 +353,7 @@ Signals::Signals(Loop& loop, std::initializer_list<int> signals, Callback callba
   watch_->wait();
 }
 
-Signals::~Signals() {
+SignalWatcher::~SignalWatcher() {
   watch_->active = false;
   watch_->set.cancel();
 }

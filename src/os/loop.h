@@ -294,19 +294,20 @@ class Loop final : public env::Timer {
   bool asleep_ = false;  // true if the next post() must wake the loop
 };
 
-// Signals: delivers POSIX signals as ordinary callbacks on an event loop, so the callbacks need not
-// be async-signal-safe. A process must have at most one Signals object for each signal number.
+// SignalWatcher: delivers POSIX signals as ordinary callbacks on an event loop, so the callbacks
+// need not be async-signal-safe. A process must have at most one SignalWatcher object for each
+// signal number.
 //
 // Call ignore_broken_pipes() at the start of main(), so that writing to a closed socket returns an
 // error instead of raising SIGPIPE.
 
-class Signals {
+class SignalWatcher {
  public:
   using Callback = UniqueFunction<void(int signal)>;
 
   // Calls back for each of `signals` (SIGTERM, SIGINT) until destroyed.
-  Signals(Loop& loop, std::initializer_list<int> signals, Callback callback);
-  ~Signals();
+  SignalWatcher(Loop& loop, std::initializer_list<int> signals, Callback callback);
+  ~SignalWatcher();
 
  private:
   struct SignalWaiter;

@@ -275,7 +275,7 @@ TEST(Loop, signals_arrive_as_callbacks_on_the_loop) {
   Loop loop;
   std::vector<int> seen;
   {
-    const Signals signals(loop, {SIGUSR1}, [&](int signal) {
+    const SignalWatcher signals(loop, {SIGUSR1}, [&](int signal) {
       seen.push_back(signal);
       if (seen.size() == 2) {
         loop.stop();
@@ -331,7 +331,7 @@ TEST(Probe, the_usage_of_this_process_is_plausible) {
 }
 
 TEST(Probe, measured_sync_latency_percentiles_are_positive_and_ordered) {
-  const Result<SyncProbe> probe = measure_sync(::testing::TempDir(), 20);
+  const Result<SyncLatencyStats> probe = measure_sync(::testing::TempDir(), 20);
   ASSERT_TRUE(probe.ok()) << probe.status().to_string();
   EXPECT_EQ(probe->samples, 20);
   EXPECT_GT(probe->p50, Duration());

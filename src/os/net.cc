@@ -66,7 +66,7 @@ Duration jittered(Duration duration, Prng& prng) {
 
 }  // namespace
 
-class Net::Core final : public LinkOwner {
+class Net::Core final : public LinkDelegate {
  public:
   Core(Loop& loop, Options options)
       : loop_(loop),
@@ -505,7 +505,7 @@ void Net::Core::withdraw() {
       links.push_back(peer.link);
     }
   }
-  const ObjectLifetime::Observer alive = lifetime_.observe();
+  const ObjectLifetime::AliveToken alive = lifetime_.observe();
   for (const std::shared_ptr<PeerLink>& link : links) {
     link->end(CloseReason::kDuplicateId);
     if (!alive) {
@@ -535,7 +535,7 @@ void Net::Core::tick() {
       }
     }
   }
-  const ObjectLifetime::Observer alive = lifetime_.observe();
+  const ObjectLifetime::AliveToken alive = lifetime_.observe();
   for (const std::shared_ptr<PeerLink>& link : links) {
     link->tick(silent_ticks_max);  // may close the link, and the handler may destroy this object
     if (!alive) {

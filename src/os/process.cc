@@ -199,7 +199,7 @@ Duration duration_of(const timeval& time) {
 
 }  // namespace
 
-Result<SyncProbe> measure_sync(const std::string& directory, int samples) {
+Result<SyncLatencyStats> measure_sync(const std::string& directory, int samples) {
   ASSERT(samples > 0);
   std::string path = directory + "/sync-probe-XXXXXX";
   const int descriptor = ::mkostemp(path.data(), O_CLOEXEC);
@@ -212,7 +212,7 @@ Result<SyncProbe> measure_sync(const std::string& directory, int samples) {
   RETURN_IF_ERROR(times);
   std::sort(times->begin(), times->end());
   const auto at = [&](size_t per_mille) { return (*times)[times->size() * per_mille / 1000]; };
-  return SyncProbe{samples, at(500), at(900), at(990)};
+  return SyncLatencyStats{samples, at(500), at(900), at(990)};
 }
 
 Result<DiskSpace> disk_space(const std::string& directory) {

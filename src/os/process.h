@@ -81,7 +81,7 @@ class MappedFile {
 
 // The sync latency of a disk, which is the baseline for the latency of every durable operation.
 
-struct SyncProbe {
+struct SyncLatencyStats {
   int samples = 0;
   Duration p50;
   Duration p90;
@@ -91,7 +91,7 @@ struct SyncProbe {
 // Measures sync latency by overwriting 4 KiB and calling fdatasync, `samples` times. It uses a
 // temporary, pre-filled file of 1 MiB in `directory`, and blocks until it is done. REQUIRES:
 // samples > 0.
-[[nodiscard]] Result<SyncProbe> measure_sync(const std::string& directory, int samples);
+[[nodiscard]] Result<SyncLatencyStats> measure_sync(const std::string& directory, int samples);
 
 struct ProcessUsage {
   int pid = 0;

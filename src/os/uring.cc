@@ -2,7 +2,7 @@
 // The io_uring engine. It writes each file in batches, in one of two ways.
 //
 // If a batch is a single synced write of whole blocks, it goes through the ring as one direct
-// write, which bypasses the page cache (see DirectWriter).
+// write, which bypasses the page cache (see DirectIoWriter).
 //
 // Any other batch is written with plain system calls, and only its sync goes through the ring. A
 // buffered write just copies memory for a few microseconds, so a kernel worker would gain nothing.

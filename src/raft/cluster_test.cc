@@ -103,7 +103,7 @@ void Cluster::start(uint32_t id) {
   replica.written = replica.durable;
   replica.machine = Machine();
   replica.machine.restore(replica.durable.image);
-  replica.told = Index();
+  replica.apply_limit = Index();
   replica.options.seed = mix64(id * 1000 + ++replica.restarts);
   replica.node = std::make_unique<Node>(replica.options, replica.durable.restored(), now);
   replica.role = Role::kFollower;
@@ -153,19 +153,19 @@ void Cluster::handle(uint32_t id, Ready ready) {
     replica.unsynced.push_back({ready.hard_state, std::move(ready.entries),
                                 std::move(ready.after_persist), ready.persist_through});
   }
-  replica.told = std::max(replica.told, ready.commit);
+  replica.apply_limit = std::max(replica.apply_limit, ready.commit);
   apply(id);
-  for (const ReadReady& read : ready.reads) {
+  for (const ReadIndexResult& read : ready.reads) {
     replica.reads.push_back(read);
   }
   release_reads(id);
-  for (const LogRead& read : ready.log_reads) {
+  for (const LogReadRequest& read : ready.log_reads) {
     replica.io.push_back([this, id, read] { serve_log(id, read); });
   }
-  for (const SnapshotRead& read : ready.snapshot_reads) {
+  for (const SnapshotReadRequest& read : ready.snapshot_reads) {
     replica.io.push_back([this, id, read] { serve_snapshot(id, read); });
   }
-  for (const SnapshotWrite& piece : ready.snapshot_writes) {
+  for (const SnapshotWriteRequest& piece : ready.snapshot_writes) {
     replica.io.push_back([this, id, piece] { store_piece(id, piece); });
   }
 }
@@ -212,7 +212,7 @@ void Cluster::apply(uint32_t id) {
   if (lazy.contains(id)) {
     return;
   }
-  while (machine.applied < replica.told) {
+  while (machine.applied < replica.apply_limit) {
     const Index index = machine.applied.next();
     const Entry* cached = replica.node->entry_at(index);
     if (cached == nullptr && replica.written.lost.contains(index.value())) {
@@ -235,7 +235,7 @@ void Cluster::apply(uint32_t id) {
 
 void Cluster::release_reads(uint32_t id) {
   Replica& replica = at(id);
-  std::erase_if(replica.reads, [&](const ReadReady& read) {
+  std::erase_if(replica.reads, [&](const ReadIndexResult& read) {
     if (read.ok && read.index > replica.machine.applied) {
       return false;
     }
@@ -261,7 +261,7 @@ bool Cluster::io_one(uint32_t id) {
   return true;
 }
 
-void Cluster::serve_log(uint32_t id, const LogRead& read) {
+void Cluster::serve_log(uint32_t id, const LogReadRequest& read) {
   Replica& replica = at(id);
   Entries entries;
   size_t bytes = 0;
@@ -281,7 +281,7 @@ void Cluster::serve_log(uint32_t id, const LogRead& read) {
   replica.node->on_log_read(read.peer, read.first, std::move(entries), now);
 }
 
-void Cluster::serve_snapshot(uint32_t id, const SnapshotRead& read) {
+void Cluster::serve_snapshot(uint32_t id, const SnapshotReadRequest& read) {
   Replica& replica = at(id);
   const Disk& disk = replica.durable;
   if (disk.snapshot.index.none() || (!read.index.none() && read.index != disk.snapshot.index) ||
@@ -296,7 +296,7 @@ void Cluster::serve_snapshot(uint32_t id, const SnapshotRead& read) {
   replica.node->on_snapshot_read(read.peer, std::move(piece), now);
 }
 
-void Cluster::store_piece(uint32_t id, const SnapshotWrite& piece) {
+void Cluster::store_piece(uint32_t id, const SnapshotWriteRequest& piece) {
   Replica& replica = at(id);
   Disk& disk = replica.durable;
   if (disk.incoming != piece.snapshot) {
@@ -370,7 +370,7 @@ void Cluster::deliver(Message message) {
 
 bool Cluster::deliver_single(const Message& message, const Buffer& bytes) {
   const uint32_t to = message.to.value();
-  Acknowledgement answer;
+  AppendAck answer;
   if (decode(bytes.view(), answer)) {
     return node(to).acknowledged(answer, message.from, now);
   }
@@ -383,7 +383,7 @@ bool Cluster::deliver_single(const Message& message, const Buffer& bytes) {
   ++singles;
   ready.entries = to_message(append).as<Append>()->entries;
   ready.after_persist.push_back(
-      to_message(Acknowledgement{append.term, append.previous.next(), append.round}));
+      to_message(AppendAck{append.term, append.previous.next(), append.round}));
   ready.after_persist.back().from = message.to;
   ready.after_persist.back().to = message.from;
   handle(to, std::move(ready));
@@ -403,7 +403,7 @@ void Cluster::propose(uint32_t id, Buffer payload) {
 bool Cluster::propose_single(uint32_t id, const Buffer& payload) {
   SingleAppend append;
   append.payload = payload;
-  Receivers followers;
+  AppendRecipients followers;
   Ready ready;
   if (!node(id).propose_single(append, followers, ready, now)) {
     return false;

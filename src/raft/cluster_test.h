@@ -59,9 +59,9 @@ struct Replica {
   std::deque<UnsyncedWrite> unsynced;
   std::deque<std::function<void()>> io;  // snapshot work that the owner has not yet done
   Machine machine;
-  Index told;  // the machine may apply up to this index
+  Index apply_limit;  // the machine may apply up to this index
   std::set<uint64_t> waiting_reads;
-  std::vector<ReadReady> reads;  // waiting for the machine to reach their index
+  std::vector<ReadIndexResult> reads;  // waiting for the machine to reach their index
   Role role = Role::kFollower;
   Term term;
   uint64_t restarts = 0;
@@ -84,7 +84,7 @@ class Cluster {
   std::vector<std::string> events;
   // Called for each entry as a machine applies it, and for each served read.
   std::function<void(uint32_t, const Entry&)> on_apply;
-  std::function<void(uint32_t, const ReadReady&)> on_read;
+  std::function<void(uint32_t, const ReadIndexResult&)> on_read;
 
   Replica& add(const Options& options, const Config& config);
   [[nodiscard]] Replica& at(uint32_t id);
@@ -115,9 +115,9 @@ class Cluster {
   [[nodiscard]] bool propose_single(uint32_t id, const Buffer& payload);
   [[nodiscard]] bool deliver_single(const Message& message, const Buffer& bytes);
   void handle(uint32_t id, Ready ready);
-  void serve_log(uint32_t id, const LogRead& read);
-  void serve_snapshot(uint32_t id, const SnapshotRead& read);
-  void store_piece(uint32_t id, const SnapshotWrite& piece);
+  void serve_log(uint32_t id, const LogReadRequest& read);
+  void serve_snapshot(uint32_t id, const SnapshotReadRequest& read);
+  void store_piece(uint32_t id, const SnapshotWriteRequest& piece);
   void install(uint32_t id, const SnapshotMeta& meta);
   void note_role(uint32_t id);
   void release_reads(uint32_t id);

@@ -121,7 +121,7 @@ struct Node::Core {
   Core(const Options& options_in, RestoredState restored, Instant start);
 
   // ---- node.cc ------------------------------------------------------------------------------
-  void set_timing(const PeerTiming& told);
+  void set_timing(const PeerTiming& new_timing);
   void note_now(Instant instant);
   void step(Message& message);
   bool settle_term(const Message& message);
@@ -255,11 +255,11 @@ struct Node::Core {
   void send_append(Progress& peer, Entries entries);
   void on_append_answer(Progress& peer, const AppendAnswer& answer);
   void on_acknowledgement(Progress& peer, Index index);
-  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers,
+  [[nodiscard]] bool propose_single(SingleAppend& append, AppendRecipients& followers,
                                     ReadyState& ready_state);
   [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from,
                                    ReadyState& ready_state);
-  [[nodiscard]] bool acknowledged(const Acknowledgement& answer, NodeId from);
+  [[nodiscard]] bool acknowledged(const AppendAck& answer, NodeId from);
   void on_log_read(NodeId peer, Index first, Entries entries);
   void on_link(NodeId peer, bool up);
 

@@ -334,7 +334,7 @@ Status Node::Core::read(uint64_t context, ReadKind kind) {
 // context. The old read index must not be used for the retry: it may miss an entry that was
 // committed in between.
 void Node::Core::forget_read(uint64_t context) {
-  std::erase_if(out().reads, [&](const ReadReady& read) { return read.context == context; });
+  std::erase_if(out().reads, [&](const ReadIndexResult& read) { return read.context == context; });
   if (auto* leader = std::get_if<Leader>(&role)) {
     leader->reads.forget(context);
   } else if (auto* follower = std::get_if<Follower>(&role)) {
@@ -627,7 +627,7 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
 // take_ready(). Otherwise it changes nothing and returns false. random_test.cc runs its scenarios
 // with and without this fast path.
 
-bool Node::Core::propose_single(SingleAppend& append, Receivers& followers,
+bool Node::Core::propose_single(SingleAppend& append, AppendRecipients& followers,
                                 ReadyState& ready_state) {
   auto* const leader = std::get_if<Leader>(&role);
   if (leader == nullptr || leader->quiet || leader->reads.wants_round() || !at_ease() ||
@@ -677,7 +677,7 @@ bool Node::Core::accept_single(const SingleAppend& append, NodeId from, ReadySta
   return true;
 }
 
-bool Node::Core::acknowledged(const Acknowledgement& answer, NodeId from) {
+bool Node::Core::acknowledged(const AppendAck& answer, NodeId from) {
   auto* const leader = std::get_if<Leader>(&role);
   Progress* const peer = leader == nullptr || answer.term != term ? nullptr : find_peer(from);
   if (peer == nullptr || peer->suspect) {

@@ -20,7 +20,7 @@ namespace {
 
 // The bits of the mask that says which fields are present. They are part of the wire format and
 // must not change.
-enum Field : uint32_t {
+enum FieldBit : uint32_t {
   kTerm = 1 << 0,
   kIndex = 1 << 1,
   kLogTerm = 1 << 2,
@@ -44,7 +44,7 @@ constexpr uint8_t kSameTerm = 0x80;
 // The smallest encoded entry has one byte each for its kind, timestamp and length.
 constexpr size_t kEntryBytesMin = 3;
 
-constexpr uint32_t bit(bool present, Field field) { return present ? uint32_t{field} : 0; }
+constexpr uint32_t bit(bool present, FieldBit field) { return present ? uint32_t{field} : 0; }
 
 template <class Position>
 Position read_position(Reader& in) {
@@ -65,7 +65,7 @@ uint64_t unfold_sign(uint64_t value) { return (value >> 1) ^ (~(value & 1) + 1);
 // Large enough for everything before the first payload: kind, mask, six terms or indexes, context,
 // offset, the count and first index of the entries, and the first entry's kind, term, timestamp and
 // length.
-using Fields = ShortWriter<1 + 13 * 10 + 1 + 3 * 10>;
+using Fields = FixedBufferWriter<1 + 13 * 10 + 1 + 3 * 10>;
 
 void encode_entries(const Entries& entries, Fields& out, std::string& bytes) {
   out.varint(entries.size());
@@ -205,7 +205,7 @@ void fields(auto& io, SameMessage<ReadIndexAnswer> auto& answer) {
   io(kReject, answer.refused);
 }
 void fields(auto&, SameMessage<TimeoutNow> auto&) {}
-void fields(auto& io, SameMessage<Snapshot> auto& snapshot) {
+void fields(auto& io, SameMessage<InstallSnapshot> auto& snapshot) {
   auto& piece = *snapshot.piece;
   io(kContext, piece.checksum);
   io(kOffset, piece.offset);
@@ -227,10 +227,10 @@ void fields(auto& io, SameMessage<RepairRequest> auto& question) {
 void fields(auto& io, SameMessage<RepairAnswer> auto& answer) { io(kEntries, answer.entries); }
 
 // Builds the field mask of a message, in which each nonzero field has its bit set.
-class FieldMask {
+class FieldMaskBuilder {
  public:
   template <class Value>
-  void operator()(Field field, const Value& value) {
+  void operator()(FieldBit field, const Value& value) {
     if constexpr (std::integral<Value>) {
       bits_ |= bit(value != 0, field);
     } else if constexpr (requires { value.none(); }) {
@@ -255,14 +255,14 @@ class FieldWriter {
       : bits_(bits), out_(out), bytes_(bytes) {}
 
   template <class Value>
-  void operator()(Field field, const Value& value) {
+  void operator()(FieldBit field, const Value& value) {
     if ((bits_ & field) != 0) {
       write(value);
     }
   }
   // The mask bits from kReject up are flags without a value. Each lower bit announces a varint, so
   // a boolean that uses such a bit must also write a 1.
-  void operator()(Field field, bool value) {
+  void operator()(FieldBit field, bool value) {
     if (value && field < kReject) {
       out_.u8(1);
     }
@@ -301,14 +301,14 @@ class FieldReader {
       : bits_(bits), in_(in), frame_(frame) {}
 
   template <class Value>
-  void operator()(Field field, Value& value) {
+  void operator()(FieldBit field, Value& value) {
     skip_numbers_before(field);
     if ((bits_ & field) != 0) {
       bits_ &= ~uint32_t{field};
       read(value);
     }
   }
-  void operator()(Field field, bool& value) {
+  void operator()(FieldBit field, bool& value) {
     if (field < kReject) {
       uint64_t number = 0;
       (*this)(field, number);
@@ -317,7 +317,7 @@ class FieldReader {
       value = (bits_ & field) != 0;
     }
   }
-  void skip_numbers_before(Field field) {
+  void skip_numbers_before(FieldBit field) {
     const uint32_t unused = bits_ & (field - 1) & (kReject - 1);
     for (uint32_t left = unused; left != 0; left &= left - 1) {
       in_.varint();
@@ -363,7 +363,7 @@ bool begin(uint8_t kind, std::variant<Kinds...>& body) {
 void encode(const Message& message, std::string& bytes) {
   std::visit(
       [&](const auto& body) {
-        FieldMask mask;
+        FieldMaskBuilder mask;
         mask(kTerm, message.term);
         fields(mask, body);
         Fields out;
@@ -401,7 +401,7 @@ namespace {
 
 // Writes a field unless it is zero. A message starts with a bit mask of its nonzero fields, so a
 // zero takes no bytes.
-void put(uint64_t value, ShortMessage& out) {
+void put(uint64_t value, MessageHeaderBuffer& out) {
   if (value != 0) {
     out.varint(value);
   }
@@ -416,14 +416,14 @@ Message to_message(const SingleAppend& append) {
   return {NodeId(), NodeId(), append.term, std::move(body)};
 }
 
-Message to_message(const Acknowledgement& answer) {
+Message to_message(const AppendAck& answer) {
   AppendAnswer body;
   body.matched = answer.matched;
   body.round = answer.round;
   return {NodeId(), NodeId(), answer.term, std::move(body)};
 }
 
-void encode_head(const SingleAppend& append, ShortMessage& out) {
+void encode_head(const SingleAppend& append, MessageHeaderBuffer& out) {
   const uint32_t bits =
       kTerm | bit(!append.previous.none(), kIndex) | bit(!append.previous_term.none(), kLogTerm) |
       bit(!append.commit.none(), kCommit) | bit(append.round != 0, kContext) | kEntries;
@@ -442,7 +442,7 @@ void encode_head(const SingleAppend& append, ShortMessage& out) {
   out.varint(append.payload.size());
 }
 
-void encode(const Acknowledgement& answer, ShortMessage& out) {
+void encode(const AppendAck& answer, MessageHeaderBuffer& out) {
   out.u8(AppendAnswer::kKind);
   out.varint(kTerm | bit(!answer.matched.none(), kIndex) | bit(answer.round != 0, kContext));
   out.id(answer.term);
@@ -479,7 +479,7 @@ bool decode(std::string_view bytes, const Buffer& frame, SingleAppend& append) {
   return true;
 }
 
-bool decode(std::string_view bytes, Acknowledgement& answer) {
+bool decode(std::string_view bytes, AppendAck& answer) {
   constexpr uint64_t kUsual = kTerm | kIndex | kContext;
   Reader in(bytes);
   if (in.u8() != AppendAnswer::kKind) {

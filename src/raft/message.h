@@ -152,10 +152,10 @@ class Boxed {
   std::unique_ptr<T> box_;
 };
 
-struct Snapshot {
+struct InstallSnapshot {
   static constexpr uint8_t kKind = 12;
   Boxed<SnapshotPiece> piece;
-  bool operator==(const Snapshot&) const = default;
+  bool operator==(const InstallSnapshot&) const = default;
 };
 
 struct SnapshotAnswer {
@@ -190,7 +190,7 @@ struct Message {
   using Body =
       std::variant<PreVoteRequest, PreVoteAnswer, VoteRequest, VoteAnswer, Append, AppendAnswer,
                    Heartbeat, HeartbeatAnswer, ReadIndexRequest, ReadIndexAnswer, TimeoutNow,
-                   Snapshot, SnapshotAnswer, RepairRequest, RepairAnswer>;
+                   InstallSnapshot, SnapshotAnswer, RepairRequest, RepairAnswer>;
   NodeId from;
   NodeId to;
   // The sender's term. A PreVoteRequest, and a response that grants it, carry the next term.
@@ -215,7 +215,7 @@ void encode(const Message& message, std::string& out);
 // Payloads are slices of `frame`, not copies.
 [[nodiscard]] Result<Message> decode_message(const Buffer& frame);
 
-// Fast path: nearly all messages between busy replicas are a SingleAppend or an Acknowledgement.
+// Fast path: nearly all messages between busy replicas are a SingleAppend or an AppendAck.
 // They are encoded exactly like the equivalent Message, but are cheaper to build.
 
 // An Append with exactly one entry. The entry contains commands, has the index `previous` + 1, and
@@ -230,21 +230,21 @@ struct SingleAppend {
   Buffer payload;
 };
 // An AppendAnswer that is not a refusal.
-struct Acknowledgement {
+struct AppendAck {
   Term term;
   Index matched;
   uint64_t round = 0;
 };
 [[nodiscard]] Message to_message(const SingleAppend& append);
-[[nodiscard]] Message to_message(const Acknowledgement& answer);
+[[nodiscard]] Message to_message(const AppendAck& answer);
 
 // A fixed-size buffer for an encoded message without its payload. The payload comes last on the
 // wire, so the caller can append it separately.
-using ShortMessage = ShortWriter<96>;
-void encode_head(const SingleAppend& append, ShortMessage& out);
-void encode(const Acknowledgement& answer, ShortMessage& out);
+using MessageHeaderBuffer = FixedBufferWriter<96>;
+void encode_head(const SingleAppend& append, MessageHeaderBuffer& out);
+void encode(const AppendAck& answer, MessageHeaderBuffer& out);
 // These return false if the bytes are any other message. Use decode_message() then.
 [[nodiscard]] bool decode(std::string_view bytes, const Buffer& frame, SingleAppend& append);
-[[nodiscard]] bool decode(std::string_view bytes, Acknowledgement& answer);
+[[nodiscard]] bool decode(std::string_view bytes, AppendAck& answer);
 
 }  // namespace quorate::raft

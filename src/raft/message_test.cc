@@ -76,7 +76,7 @@ Message::Body any_body(Prng& random) {
     case 8: return ReadIndexRequest{number(), yes()};
     case 9: return ReadIndexAnswer{number(), index(), index(), yes()};
     case 10: return TimeoutNow();
-    case 11: return Snapshot{Boxed(any_piece(random))};
+    case 11: return InstallSnapshot{Boxed(any_piece(random))};
     case 12: return SnapshotAnswer{index(), number(), yes(), yes(), yes()};
     case 13: return RepairRequest{index(), index()};
     default: return RepairAnswer{some_entries(random)};
@@ -133,7 +133,7 @@ TEST(message_codec, the_encoding_of_every_message_type_is_stable_across_releases
       {ReadIndexRequest{11, true}, "09c104040b"},
       {ReadIndexAnswer{11, Index(7), Index(6), true}, "0acb020407060b"},
       {TimeoutNow(), "0b0104"},
-      {Snapshot{Boxed(piece)}, "0cc135044dac02070302010200000005696d616765"},
+      {InstallSnapshot{Boxed(piece)}, "0cc135044dac02070302010200000005696d616765"},
       {SnapshotAnswer{Index(7), 300, true, true, true}, "0dc307040701ac02"},
       {RepairRequest{Index(7), Index(8)}, "0e13040708"},
       {RepairAnswer{{entry}}, "0f810804010801030a03736574"},
@@ -169,7 +169,7 @@ TEST(message_codec, the_fast_path_encodes_the_same_bytes_as_the_general_path) {
     append.at = Stamp::from_micros(static_cast<int64_t>(random.next()));
     std::string bytes;
     encode(to_message(append), bytes);
-    ShortMessage head;
+    MessageHeaderBuffer head;
     encode_head(append, head);
     EXPECT_EQ(std::string(head.view()) + std::string(append.payload.view()), bytes);
     SingleAppend decoded;
@@ -177,13 +177,13 @@ TEST(message_codec, the_fast_path_encodes_the_same_bytes_as_the_general_path) {
     ASSERT_TRUE(decode(frame.view(), frame, decoded));
     EXPECT_EQ(to_message(append), to_message(decoded));
 
-    const Acknowledgement answer{append.term, append.previous, append.round};
+    const AppendAck answer{append.term, append.previous, append.round};
     bytes.clear();
     encode(to_message(answer), bytes);
-    ShortMessage whole;
+    MessageHeaderBuffer whole;
     encode(answer, whole);
     EXPECT_EQ(whole.view(), bytes);
-    Acknowledgement understood;
+    AppendAck understood;
     ASSERT_TRUE(decode(bytes, understood));
     EXPECT_EQ(to_message(answer), to_message(understood));
   }
@@ -251,7 +251,7 @@ TEST(message_codec, arbitrary_bytes_cause_no_crash_and_no_excessive_allocation) 
       ASSERT_TRUE(decoded.ok());
       EXPECT_EQ(to_message(append), *decoded);
     }
-    Acknowledgement answer;
+    AppendAck answer;
     if (decode(frame.view(), answer)) {
       ASSERT_TRUE(decoded.ok());
       EXPECT_EQ(to_message(answer), *decoded);

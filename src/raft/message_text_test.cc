@@ -56,7 +56,7 @@ std::string fields(const ReadIndexAnswer& answer) {
          mark("refused", answer.refused);
 }
 std::string fields(const TimeoutNow&) { return ""; }
-std::string fields(const Snapshot& snapshot) {
+std::string fields(const InstallSnapshot& snapshot) {
   const SnapshotPiece& piece = *snapshot.piece;
   return field("index", piece.snapshot.index) + field("offset", piece.offset) +
          field("bytes", piece.data.size()) + mark("last", piece.last);

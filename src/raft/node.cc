@@ -141,17 +141,18 @@ Node::Core::Core(const Options& options_in, RestoredState restored, Instant star
 // links need longer timeouts: a lost packet stalls a connection for two round trips, and an
 // election takes two round trips as well. The random part of the timeout also grows, so that split
 // votes stay rare.
-void Node::Core::set_timing(const PeerTiming& told) {
+void Node::Core::set_timing(const PeerTiming& new_timing) {
   constexpr Duration kWindowLasts = Duration::millis(20);
-  timing = told;
-  const Duration trips = told.round_trip * 3;
+  timing = new_timing;
+  const Duration trips = new_timing.round_trip * 3;
   const Duration spread = options.election_timeout_max - options.election_timeout_min;
   timeout_min = options.election_timeout_min;
   if (trips > options.heartbeat_interval) {
     timeout_min = std::max(timeout_min, trips + options.heartbeat_interval * 2);
   }
   timeout_max = timeout_min + std::max(spread, trips);
-  const auto windows = static_cast<size_t>(1 + told.round_trip.nanos() / kWindowLasts.nanos());
+  const auto windows =
+      static_cast<size_t>(1 + new_timing.round_trip.nanos() / kWindowLasts.nanos());
   options.inflight_bytes_max = std::max(
       near_window_bytes, std::min(near_window_bytes * windows, Options().inflight_bytes_max));
 }
@@ -198,7 +199,7 @@ bool Node::Core::settle_term(const Message& message) {
     return true;
   }
   const bool leads = message.as<Append>() != nullptr || message.as<Heartbeat>() != nullptr ||
-                     message.as<Snapshot>() != nullptr;
+                     message.as<InstallSnapshot>() != nullptr;
   // A non-member, such as a removed node, must not make this replica adopt a higher term.
   if (!leads && !is_member(configs.newest(), message.from)) {
     return false;
@@ -217,7 +218,7 @@ void Node::Core::answer_stale(const Message& message) {
                    send(make(to, AppendAnswer{.refused = true, .previous = append.previous}));
                  },
                  [&](const Heartbeat&) { send(make(to, HeartbeatAnswer{.suspect = true})); },
-                 [&](const Snapshot&) { send(make(to, SnapshotAnswer{.failed = true})); },
+                 [&](const InstallSnapshot&) { send(make(to, SnapshotAnswer{.failed = true})); },
                  [&](const PreVoteRequest&) { send(make(to, PreVoteAnswer{.refused = true})); },
                  [&](const ReadIndexRequest& question) {
                    send(make(to, ReadIndexAnswer{.number = question.number, .refused = true}));
@@ -248,7 +249,7 @@ void Node::Core::step_role(Message& message) {
                      on_heartbeat(from, heartbeat);
                    }
                  },
-                 [&](Snapshot& snapshot) {
+                 [&](InstallSnapshot& snapshot) {
                    if (accept_leader(from)) {
                      on_snapshot(from, *snapshot.piece);
                    }
@@ -511,8 +512,8 @@ void Node::take_ready(Ready& ready) {
 }
 Instant Node::deadline() const { return core_->deadline(); }
 
-bool Node::propose_single(SingleAppend& append, Receivers& followers, ReadyState& ready_state,
-                          Instant now) {
+bool Node::propose_single(SingleAppend& append, AppendRecipients& followers,
+                          ReadyState& ready_state, Instant now) {
   core_->note_now(now);
   return core_->propose_single(append, followers, ready_state);
 }
@@ -523,7 +524,7 @@ bool Node::accept_single(const SingleAppend& append, NodeId from, ReadyState& re
   return core_->accept_single(append, from, ready_state);
 }
 
-bool Node::acknowledged(const Acknowledgement& answer, NodeId from, Instant now) {
+bool Node::acknowledged(const AppendAck& answer, NodeId from, Instant now) {
   core_->note_now(now);
   return core_->acknowledged(answer, from);
 }
@@ -1021,9 +1022,9 @@ void Node::Core::send_timeout_now(NodeId target) {
 // diagram, "owner" is the code that performs the I/O for a replica.
 //
 //   leader            owner              follower            owner
-//     | SnapshotRead ->|                    |
-//     |<- piece -------|   Snapshot         |
-//     |------------------------------------>| SnapshotWrite ->|
+//     | read request ->|                    |
+//     |<- piece -------|  InstallSnapshot   |
+//     |------------------------------------>| write request ->|
 //     |                 SnapshotAnswer      |<- written ------|   offset: wanted next
 //     |<------------------------------------|                 |
 //     |   ... one chunk on its way at a time ...    last ---->|   the machine is replaced
@@ -1071,7 +1072,7 @@ void Node::Core::repeat_chunk(Progress& peer) {
 }
 
 void Node::Core::send_piece(Progress& peer, SnapshotPiece piece) {
-  send(make(peer.node, Snapshot{Boxed(std::move(piece))}));
+  send(make(peer.node, InstallSnapshot{Boxed(std::move(piece))}));
 }
 
 void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {

@@ -65,8 +65,8 @@ class Node {
   [[nodiscard]] bool transferring() const;
   // Starts an election without waiting for the timeout. A sole voter does so automatically.
   void campaign(Instant now);
-  // Requests a read index, which arrives as a ReadReady with the same context. A follower forwards
-  // the request to the leader. Returns kUnavailable if no leader is known.
+  // Requests a read index, which arrives as a ReadIndexResult with the same context. A follower
+  // forwards the request to the leader. Returns kUnavailable if no leader is known.
   [[nodiscard]] Status read(uint64_t context, ReadKind kind, Instant now);
   // The index at which a linearizable read may be served right now under the leader's lease.
   [[nodiscard]] std::optional<Index> lease_read(Instant now) const;
@@ -91,8 +91,8 @@ class Node {
   void on_persisted(const PersistPoint& point, Instant now);
   void on_applied(Index index);
   // If a peer needs entries that are no longer in memory, a Ready asks the caller to read them from
-  // disk (LogRead). This function delivers them. There may be fewer than requested. If there are
-  // none, a leader sends the peer a snapshot instead.
+  // disk (LogReadRequest). This function delivers them. There may be fewer than requested. If there
+  // are none, a leader sends the peer a snapshot instead.
   void on_log_read(NodeId peer, Index first, Entries entries, Instant now);
   void on_snapshot_read(NodeId peer, SnapshotPiece piece, Instant now);
   void on_snapshot_read_failed(NodeId peer, Instant now);
@@ -128,14 +128,14 @@ class Node {
   // Replaces propose() and take_ready(). The caller sets `append.at` and `append.payload`, and this
   // function sets the other fields. The caller must then send `append` to each of `followers` at
   // once, and write its entry to the log.
-  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers,
+  [[nodiscard]] bool propose_single(SingleAppend& append, AppendRecipients& followers,
                                     ReadyState& ready_state, Instant now);
   // The fast path for step() and take_ready() with a SingleAppend. The caller must write the entry
-  // to the log, and send `from` an Acknowledgement once it is durable.
+  // to the log, and send `from` an AppendAck once it is durable.
   [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, ReadyState& ready_state,
                                    Instant now);
-  // The fast path for step() with an Acknowledgement.
-  [[nodiscard]] bool acknowledged(const Acknowledgement& answer, NodeId from, Instant now);
+  // The fast path for step() with an AppendAck.
+  [[nodiscard]] bool acknowledged(const AppendAck& answer, NodeId from, Instant now);
   // The fast path for take_ready(), if only the commit index has changed.
   [[nodiscard]] bool take_commit(Index& commit);
 

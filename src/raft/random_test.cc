@@ -69,7 +69,7 @@ class History {
   void examine_lease(uint32_t id);
   void examine_changes(uint32_t id);
   void note_applied(uint32_t id, const Entry& entry);
-  void note_read(const ReadReady& read);
+  void note_read(const ReadIndexResult& read);
   void heal();
   [[nodiscard]] bool excused();
   void fail(const std::string& what) {
@@ -127,7 +127,7 @@ void History::build() {
   cluster_.auto_persist = false;
   cluster_.auto_io = false;
   cluster_.on_apply = [this](uint32_t id, const Entry& entry) { note_applied(id, entry); };
-  cluster_.on_read = [this](uint32_t, const ReadReady& read) { note_read(read); };
+  cluster_.on_read = [this](uint32_t, const ReadIndexResult& read) { note_read(read); };
   for (uint32_t id = 1; id <= size_; ++id) {
     cluster_.start(id);
   }
@@ -225,14 +225,14 @@ void History::ask_read(uint32_t id) {
     return;
   }
   std::erase_if(cluster_.at(id).reads,
-                [&](const ReadReady& read) { return read.context == context; });
+                [&](const ReadIndexResult& read) { return read.context == context; });
   if (node.read(context, kind, cluster_.now).ok()) {
     asked_[context] = {id, newest_applied_};
   }
   cluster_.drain(id);
 }
 
-void History::note_read(const ReadReady& read) {
+void History::note_read(const ReadIndexResult& read) {
   const auto asked = asked_.find(read.context);
   if (!read.ok || asked == asked_.end()) {
     return;

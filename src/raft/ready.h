@@ -22,7 +22,7 @@ namespace quorate::raft {
 
 // The result of Node::read(). The read may be served once the state machine has applied `index`. If
 // `ok` is false, the leader could not be confirmed, and the caller must call read() again.
-struct ReadReady {
+struct ReadIndexResult {
   uint64_t context = 0;
   Index index;
   bool ok = true;
@@ -30,7 +30,7 @@ struct ReadReady {
 
 // A request to read entries that are no longer in memory from disk, and to pass them to
 // Node::on_log_read().
-struct LogRead {
+struct LogReadRequest {
   NodeId peer;
   Index first;
   Index last;
@@ -40,7 +40,7 @@ struct LogRead {
 // A request to read a chunk of a snapshot for `peer` and pass it to on_snapshot_read(). For the
 // first chunk, the caller may choose its newest snapshot. All later chunks must come from the same
 // snapshot, which `index` then identifies.
-struct SnapshotRead {
+struct SnapshotReadRequest {
   NodeId peer;
   Index index;  // zero for the first chunk: the owner chooses
   uint64_t offset = 0;
@@ -50,7 +50,7 @@ struct SnapshotRead {
 // A request to store a received piece of a snapshot. For every piece but the last, the caller then
 // calls on_snapshot_written(). For the last piece, the caller verifies the snapshot, makes it
 // durable, restores the state machine, and calls on_snapshot_installed().
-using SnapshotWrite = SnapshotPiece;
+using SnapshotWriteRequest = SnapshotPiece;
 
 struct PersistPoint {
   uint64_t number = 0;  // the Ready's sequence number
@@ -59,7 +59,7 @@ struct PersistPoint {
 };
 
 // The nodes that an append is sent to.
-using Receivers = SmallVector<NodeId, limits::kReplicasMax>;
+using AppendRecipients = SmallVector<NodeId, limits::kReplicasMax>;
 
 // The hard state to save, the value to pass to on_persisted(), and how far to apply. Ready shares
 // these fields with the results of fast-path functions such as Node::propose_single().
@@ -76,10 +76,10 @@ struct Ready : ReadyState {
   Entries entries;
   std::vector<Message> messages;
   std::vector<Message> after_persist;
-  std::vector<ReadReady> reads;
-  std::vector<LogRead> log_reads;
-  std::vector<SnapshotRead> snapshot_reads;
-  std::vector<SnapshotWrite> snapshot_writes;
+  std::vector<ReadIndexResult> reads;
+  std::vector<LogReadRequest> log_reads;
+  std::vector<SnapshotReadRequest> snapshot_reads;
+  std::vector<SnapshotWriteRequest> snapshot_writes;
   bool role_changed = false;  // the role, leader or term has changed
   bool config_changed = false;
 

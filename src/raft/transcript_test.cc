@@ -27,7 +27,7 @@ namespace {
 using quorate::testing::Line;
 using quorate::testing::parse_duration_micros;
 using quorate::testing::parse_number;
-using quorate::testing::ScriptError;
+using quorate::testing::TranscriptError;
 
 std::vector<NodeId> parse_nodes(const std::string& text) {
   std::vector<NodeId> nodes;
@@ -47,7 +47,7 @@ std::string text_of(const Status& status) {
   return status.ok() ? "ok" : std::string(row_of(status.code()).name) + ": " + status.message();
 }
 
-class RaftScript : public quorate::testing::Script {
+class RaftScript : public quorate::testing::TranscriptInterpreter {
  public:
   std::string run(const Line& line) override {
     cluster_.events.clear();
@@ -83,7 +83,7 @@ class RaftScript : public quorate::testing::Script {
         {"trace", &RaftScript::trace}};
     const auto verb = kVerbs.find(line.verb);
     if (verb == kVerbs.end()) {
-      throw ScriptError("unknown verb " + line.verb);
+      throw TranscriptError("unknown verb " + line.verb);
     }
     return (this->*verb->second)(line);
   }
@@ -91,14 +91,14 @@ class RaftScript : public quorate::testing::Script {
   uint32_t id(const Line& line, size_t place = 0) {
     const auto number = static_cast<uint32_t>(line.arg_number(place));
     if (!cluster_.replicas.contains(number)) {
-      throw ScriptError("no replica " + std::to_string(number));
+      throw TranscriptError("no replica " + std::to_string(number));
     }
     return number;
   }
   Node& node(const Line& line) {
     const uint32_t number = id(line);
     if (cluster_.at(number).node == nullptr) {
-      throw ScriptError("replica " + std::to_string(number) + " is down");
+      throw TranscriptError("replica " + std::to_string(number) + " is down");
     }
     return cluster_.node(number);
   }
@@ -183,7 +183,7 @@ class RaftScript : public quorate::testing::Script {
       }
       const auto kind = kKinds.find(line.arg(i));
       if (kind == kKinds.end()) {
-        throw ScriptError("unknown change " + line.arg(i));
+        throw TranscriptError("unknown change " + line.arg(i));
       }
       change.changes.push_back({kind->second, NodeId(static_cast<uint32_t>(line.arg_number(++i)))});
     }
@@ -218,7 +218,7 @@ class RaftScript : public quorate::testing::Script {
   std::string compact(const Line& line) {
     const Index index = line.has_arg(1) ? Index(line.arg_number(1)) : Index(node(line).applied());
     if (index > cluster_.at(id(line)).machine.applied) {
-      throw ScriptError("not applied yet");
+      throw TranscriptError("not applied yet");
     }
     cluster_.take_snapshot(id(line), index);
     return "log begins at " + std::to_string(node(line).first_index().value());
@@ -232,7 +232,7 @@ class RaftScript : public quorate::testing::Script {
     const std::string& link = line.arg(0);
     const size_t arrow = link.find("->");
     if (arrow == std::string::npos) {
-      throw ScriptError("a link is written 1->2");
+      throw TranscriptError("a link is written 1->2");
     }
     const auto fits = [](const std::string& side, NodeId node) {
       return side.empty() || parse_number(side) == node.value();

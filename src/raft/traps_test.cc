@@ -107,8 +107,8 @@ TEST_F(withholding, a_follower_that_already_has_a_skipped_entry_replicates_after
 }
 
 TEST_F(traps, a_retried_read_index_request_never_returns_a_stale_index) {
-  std::vector<ReadReady> answers;
-  cluster_->on_read = [&](uint32_t, const ReadReady& read) { answers.push_back(read); };
+  std::vector<ReadIndexResult> answers;
+  cluster_->on_read = [&](uint32_t, const ReadIndexResult& read) { answers.push_back(read); };
   propose(1, "newer");
   ASSERT_TRUE(node(1).read(9, ReadKind::kQuorum, cluster_->now).ok());
   cluster_->drain(1);
@@ -331,7 +331,7 @@ TEST_F(traps, a_snapshot_with_term_zero_is_ignored) {
   piece.snapshot = {Index(100), Term(), node(3).config()};
   piece.data = Buffer::copy("100|");
   piece.last = true;
-  node(3).step({NodeId(1), NodeId(3), node(3).term(), Snapshot{Boxed(std::move(piece))}},
+  node(3).step({NodeId(1), NodeId(3), node(3).term(), InstallSnapshot{Boxed(std::move(piece))}},
                cluster_->now);
   cluster_->drain(3);
   EXPECT_EQ(node(3).first_index(), Index(1));
@@ -399,7 +399,7 @@ TEST_F(traps, a_slow_link_carries_the_chunks_of_a_snapshot_about_once) {
         cluster_->deliver(std::move(message));
         continue;
       }
-      const bool is_chunk = message.as<Snapshot>() != nullptr;
+      const bool is_chunk = message.as<InstallSnapshot>() != nullptr;
       chunks += is_chunk ? 1 : 0;
       free_at = std::max(free_at, cluster_->now) + (is_chunk ? kChunkTakes : Duration());
       link.emplace_back(free_at, std::move(message));

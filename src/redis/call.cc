@@ -46,7 +46,8 @@ constexpr std::string_view kForeignChannel =
 
 // Returns `error` as a Status if it is a limit error, and ok otherwise. A limit error comes from a
 // limit of Quorate that Redis does not have, and rolls back the whole script or transaction (see
-// Session::limit). A command that rejects input which Redis accepts must use an error listed here.
+// BatchContext::limit). A command that rejects input which Redis accepts must use an error listed
+// here.
 //
 // The error EXISTS is a limit error only if a unique index was violated, and not if the client's
 // own condition, such as NX, has failed.
@@ -62,7 +63,7 @@ Status limit_in(std::string_view error) {
   return Status();
 }
 
-void add_effect(Session& session, Arguments arguments) {
+void add_effect(BatchContext& session, Arguments arguments) {
   if (session.effects_db != session.db) {
     const std::string db = std::to_string(session.db);
     append_command(std::array<std::string_view, 2>{"select", db}, *session.effects);
@@ -73,13 +74,14 @@ void add_effect(Session& session, Arguments arguments) {
 
 // Charges the budget for the size of a reply. This happens after the command has run, so it cannot
 // fail that command. It only leaves less budget for the next commands of a transaction or script.
-void charge_reply(Session& session, size_t bytes) {
+void charge_reply(BatchContext& session, size_t bytes) {
   if (session.store != nullptr) {
     session.steps += std::min(bytes, limits::kRedisReplyBytesMax) / 64;
   }
 }
 
-void perform(Session& session, const Command& command, Arguments arguments, Reply& reply) {
+void perform(BatchContext& session, const Command& command, Arguments arguments,
+             ReplyWriter& reply) {
   const bool is_speculative = (command.flags & kSpeculative) != 0;
   if (is_speculative && session.store != nullptr && session.effects == nullptr) {
     Call::fail("ERR this command must be executed speculatively on the leader");
@@ -105,11 +107,12 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
   }
 }
 
-Outcome execute(Session& session, const Command& command, Arguments arguments, Reply& reply) {
-  const Reply::Savepoint mark = reply.mark();
+Outcome execute(BatchContext& session, const Command& command, Arguments arguments,
+                ReplyWriter& reply) {
+  const ReplyWriter::Savepoint mark = reply.mark();
   const size_t effects = session.effects == nullptr ? 0 : session.effects->size();
-  const Db effects_db = session.effects_db;
-  const Db db = session.db;
+  const DbIndex effects_db = session.effects_db;
+  const DbIndex db = session.db;
   const LookupCounters lookups = session.lookups;
   const uint64_t temporary_bytes = session.temporary_bytes;
   const bool may_change = session.store != nullptr && command.may_change();
@@ -150,7 +153,8 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
 }
 
 // Returns the error text if the client may not run the command here, otherwise an empty string.
-std::string_view access_error(const Access& access, const Command& command, Arguments arguments) {
+std::string_view access_error(const ClientAccess& access, const Command& command,
+                              Arguments arguments) {
   if (access.denies(command)) {
     return kCommandDenied;
   }
@@ -184,11 +188,11 @@ std::string_view access_error(const Access& access, const Command& command, Argu
   return {};
 }
 
-ScriptCalls& script_calls_of(Session& session, const Command& command, Arguments words) {
+ScriptCallCount& script_calls_of(BatchContext& session, const Command& command, Arguments words) {
   const bool is_subcommand = !is_word(words[0], command.name);
-  const ScriptCalls wanted{is_subcommand ? find_command(words[0])->name : command.name,
-                           is_subcommand ? command.name : std::string_view()};
-  const auto found = std::ranges::find_if(session.script_calls, [&](const ScriptCalls& calls) {
+  const ScriptCallCount wanted{is_subcommand ? find_command(words[0])->name : command.name,
+                               is_subcommand ? command.name : std::string_view()};
+  const auto found = std::ranges::find_if(session.script_calls, [&](const ScriptCallCount& calls) {
     return calls.name == wanted.name && calls.subcommand == wanted.subcommand;
   });
   if (found != session.script_calls.end()) {
@@ -199,7 +203,7 @@ ScriptCalls& script_calls_of(Session& session, const Command& command, Arguments
 
 }  // namespace
 
-Outcome execute(Session& session, Arguments arguments, Reply& reply) {
+Outcome execute(BatchContext& session, Arguments arguments, ReplyWriter& reply) {
   std::string error;
   const Command* const command = find_command(arguments, error);
   if (command == nullptr) {
@@ -209,7 +213,7 @@ Outcome execute(Session& session, Arguments arguments, Reply& reply) {
   return execute(session, *command, arguments, reply);
 }
 
-Outcome Call::run(Arguments words, Reply& out) noexcept {
+Outcome Call::run(Arguments words, ReplyWriter& out) noexcept {
   std::string error;
   const Command* const inner = find_command(words, error);
   if (inner != nullptr && !MUTANT(scripts_have_all_rights)) {
@@ -238,7 +242,7 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
   const Outcome outcome = execute(session, *inner, words, out);
   session.may_block = may_block;
   if (is_counted) {
-    ScriptCalls& calls = script_calls_of(session, *inner, words);
+    ScriptCallCount& calls = script_calls_of(session, *inner, words);
     ++calls.executed;
     if (out.out()[begin] == '-') {
       ++calls.failed;
@@ -247,7 +251,7 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
   return outcome;
 }
 
-bool Access::may(uint8_t rights, std::string_view name) const {
+bool ClientAccess::may(uint8_t rights, std::string_view name) const {
   for (const Grant& grant : grants) {
     if (name.starts_with(grant.prefix)) {
       rights &= static_cast<uint8_t>(~grant.rights);
@@ -297,7 +301,7 @@ Status parse_error(std::string_view text) {
   }
   const std::string_view word = text.substr(0, text.find(' '));
   const auto codes = code_table().subspan(1);  // without kOk
-  const auto row = std::ranges::find(codes, word, &CodeRow::resp);
+  const auto row = std::ranges::find(codes, word, &StatusCodeInfo::resp);
   if (row == codes.end() || word.size() == text.size()) {
     return Status(Code::kInvalidArgument, std::string(text));
   }
@@ -384,8 +388,8 @@ void Call::charge_changes() {
 
 // No key can exist under an invalid name, such as an empty one. So a read reports the key as
 // missing, and only a write fails with an error.
-Key Call::find(Address at, bool with_value) {
-  const Key key = key_error(at.key).empty() ? session.view.find(at, with_value) : Key();
+KeyEntry Call::find(DbKey at, bool with_value) {
+  const KeyEntry key = key_error(at.key).empty() ? session.view.find(at, with_value) : KeyEntry();
   if (lookups_to_count_ > 0) {
     --lookups_to_count_;
     ++(key.found ? session.lookups.hits : session.lookups.misses);
@@ -401,8 +405,8 @@ Key Call::find(Address at, bool with_value) {
   return key;
 }
 
-Key Call::find(std::string_view key, Type type) {
-  const Key found = find(address(key), true);
+KeyEntry Call::find(std::string_view key, Type type) {
+  const KeyEntry found = find(address(key), true);
   require(!found.found || found.type == type, kWrongType);
   return found;
 }
@@ -415,7 +419,7 @@ Store& Call::store() const {
   return *session.store;
 }
 
-void Call::put(Address at, const Key& key) {
+void Call::put(DbKey at, const KeyEntry& key) {
   require(key_error(at.key).empty(), key_error(at.key));
   require_string_size(key.value.size());
   if (key.expires <= now()) {
@@ -425,12 +429,12 @@ void Call::put(Address at, const Key& key) {
   const bool is_new = session.view.has_listeners() && !find(at).found;
   require_ok(store().put(at, key));
   if (is_new) {
-    notify(Event::kNew, "new", at);
+    notify(KeyspaceEventClass::kNew, "new", at);
   }
   charge_changes();
 }
 
-bool Call::remove(Address at) {
+bool Call::remove(DbKey at) {
   if (!find(at).found) {
     return false;
   }
@@ -443,7 +447,7 @@ bool Call::expire(std::string_view key, Stamp expires) {
   if (expires <= now()) {
     return remove(key);
   }
-  const Key found = find(key);
+  const KeyEntry found = find(key);
   if (found.found) {
     store().expire(address(key), expires);
     charge_changes();
@@ -451,8 +455,8 @@ bool Call::expire(std::string_view key, Stamp expires) {
   return found.found;
 }
 
-void Call::move(Address source, Address target) {
-  Key key = find(source, true);
+void Call::move(DbKey source, DbKey target) {
+  KeyEntry key = find(source, true);
   // Copy the value, because the removals below invalidate the view.
   const std::string value(key.value);
   key.value = value;
@@ -461,9 +465,9 @@ void Call::move(Address source, Address target) {
   put(target, key);
 }
 
-void Call::copy(Address source, Address target) {
+void Call::copy(DbKey source, DbKey target) {
   remove(target);
-  const Key key = find(source, true);
+  const KeyEntry key = find(source, true);
   if (key.type == Type::kString) {
     const std::string value(key.value);
     return put(target, {.value = value, .expires = key.expires});
@@ -483,7 +487,7 @@ void Call::copy(Address source, Address target) {
 
 // ---- other clients ------------------------------------------------------------------------------
 
-void Call::notify(Event event, std::string_view name, Address at) {
+void Call::notify(KeyspaceEventClass event, std::string_view name, DbKey at) {
   if (session.view.has_listeners()) {
     redis::notify(store(), event, name, at, [this](uint64_t steps) { maybe_yield(steps); });
   }

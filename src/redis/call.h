@@ -51,7 +51,7 @@ inline constexpr char kClockSkewed[] =
 // The client's permissions, and the hash slots that this group serves. The node that received the
 // request has already checked the top-level command. These fields are for nested commands, such as
 // those that a script calls, whose keys are not known in advance.
-struct Access {
+struct ClientAccess {
   struct Grant {
     std::string_view prefix = {};
     uint8_t rights = 0;
@@ -87,7 +87,7 @@ struct Access {
       io("denied", self.denied);
     }
   }
-  bool operator==(const Access&) const = default;
+  bool operator==(const ClientAccess&) const = default;
 };
 
 // The result of a blocking command that found no data and must wait.
@@ -110,12 +110,12 @@ struct WorkBudget {
 };
 
 // The context of the commands of one pipeline, transaction or script.
-struct Session {
+struct BatchContext {
   const StoreView& view;
   Store* store = nullptr;  // the same object as `view`; null in a read
-  const Access& access;
+  const ClientAccess& access;
   Stamp now = {};
-  Db db = 0;
+  DbIndex db = 0;
   // The format level (the version of the command set) to run at. During a rolling upgrade, replicas
   // with an older release execute the same commands, so all must behave exactly as at this level.
   uint8_t level = kLevel1.number();
@@ -145,25 +145,25 @@ struct Session {
       0;  // the interpreter's own work, which is limited by time, not by the budget
   uint64_t changed_bytes = 0;    // the store's WriteCost::memory_bytes at the last charge
   uint64_t temporary_bytes = 0;  // allocated by the running commands
-  Db effects_db = 0;             // the database that is selected at the end of `effects`
+  DbIndex effects_db = 0;        // the database that is selected at the end of `effects`
   LookupCounters lookups = {};
   // The names of the destructive commands, such as FLUSHALL, that scripts have called, without
   // duplicates. The audit log records them.
   std::vector<std::string_view> destructive = {};
-  std::vector<ScriptCalls> script_calls = {};
+  std::vector<ScriptCallCount> script_calls = {};
 };
 
 enum class Outcome : uint8_t {
   kDone,     // the command succeeded or replied with an error
   kStopped,  // stopped by its Yielder: nothing changed, and the reply is an error
 
-  // kWrites and kTooLong only occur if a command was attempted as a read (Session::store is null).
-  // No reply was written, and the caller must run the command again as a write.
+  // kWrites and kTooLong only occur if a command was attempted as a read (BatchContext::store is
+  // null). No reply was written, and the caller must run the command again as a write.
   kWrites,   // it needs to change the state
-  kTooLong,  // it needs more than Session::steps_max, or an interpreter
+  kTooLong,  // it needs more than BatchContext::steps_max, or an interpreter
 };
 // Runs a command, and appends its reply.
-[[nodiscard]] Outcome execute(Session& session, Arguments arguments, Reply& reply);
+[[nodiscard]] Outcome execute(BatchContext& session, Arguments arguments, ReplyWriter& reply);
 // Writes the reply of a HELP subcommand.
 void help(Call& call, std::string_view name, std::span<const Command> subcommands);
 // Returns the error text if the key name is invalid, otherwise an empty string.
@@ -175,7 +175,7 @@ void help(Call& call, std::string_view name, std::span<const Command> subcommand
 [[nodiscard]] Status parse_error(std::string_view text);
 
 // The classes of keyspace notifications, by their letters in notify-keyspace-events.
-enum class Event : char {
+enum class KeyspaceEventClass : char {
   kGeneric = 'g',
   kString = '$',
   kList = 'l',
@@ -190,13 +190,13 @@ enum class Event : char {
 
 class Call {
  public:
-  Call(Session& of, const Command& row, Arguments words, Reply& out)
+  Call(BatchContext& of, const Command& row, Arguments words, ReplyWriter& out)
       : session(of), command(row), arguments(words), reply(out) {}
 
-  Session& session;
+  BatchContext& session;
   const Command& command;
   const Arguments arguments;
-  Reply& reply;
+  ReplyWriter& reply;
 
   // ---- arguments --------------------------------------------------------------------------------
   [[nodiscard]] size_t size() const { return arguments.size(); }
@@ -255,15 +255,15 @@ class Call {
 
   // ---- keys -------------------------------------------------------------------------------------
   // Returns the address of a key in the selected database. The functions below take either a key
-  // name in that database, or an Address, which can refer to any database.
-  [[nodiscard]] Address address(std::string_view key) const { return {session.db, key}; }
+  // name in that database, or a DbKey, which can refer to any database.
+  [[nodiscard]] DbKey address(std::string_view key) const { return {session.db, key}; }
   // These functions look up a key. find(key, type) and find_string() include the value of a string,
   // and fail with WRONGTYPE if the key has another type. The other two functions may omit the
   // value, unless `with_value` is true.
-  [[nodiscard]] Key find(std::string_view key) { return find(address(key)); }
-  [[nodiscard]] Key find(Address at, bool with_value = false);
-  [[nodiscard]] Key find(std::string_view key, Type type);
-  [[nodiscard]] Key find_string(std::string_view key) { return find(key, Type::kString); }
+  [[nodiscard]] KeyEntry find(std::string_view key) { return find(address(key)); }
+  [[nodiscard]] KeyEntry find(DbKey at, bool with_value = false);
+  [[nodiscard]] KeyEntry find(std::string_view key, Type type);
+  [[nodiscard]] KeyEntry find_string(std::string_view key) { return find(key, Type::kString); }
   // Sets how many of the command's next key lookups are counted in keyspace_hits or
   // keyspace_misses. By default, a read command counts all its lookups, and a write command none.
   // To match Redis, a write should count the keys that it only reads, and no key should be counted
@@ -274,24 +274,24 @@ class Call {
   void put_string(std::string_view key, std::string_view value, Stamp expires) {
     put(address(key), {.value = value, .expires = expires});
   }
-  void put(Address at, const Key& key);
+  void put(DbKey at, const KeyEntry& key);
   // These return false if the key is not found.
   bool remove(std::string_view key) { return remove(address(key)); }
-  bool remove(Address at);
+  bool remove(DbKey at);
   bool expire(std::string_view key, Stamp expires);
   // move() and copy() both replace the target and keep the source's expiry time. REQUIRES: the
   // source exists and is not the target.
-  void move(Address source, Address target);
-  void copy(Address source, Address target);
+  void move(DbKey source, DbKey target);
+  void copy(DbKey source, DbKey target);
   // Returns the store for writing. If the command is being attempted as a read, there is no store,
   // and this aborts the command with Outcome::kWrites so that the caller can run it as a write.
   [[nodiscard]] Store& store() const;
 
   // ---- other clients ----------------------------------------------------------------------------
-  void notify(Event event, std::string_view name, std::string_view key) {
+  void notify(KeyspaceEventClass event, std::string_view name, std::string_view key) {
     notify(event, name, address(key));
   }
-  void notify(Event event, std::string_view name, Address at);
+  void notify(KeyspaceEventClass event, std::string_view name, DbKey at);
   // Asks the client's node to retry the command whenever one of its keys changes. The command must
   // still write a reply, which the client gets on timeout or if blocking is not allowed.
   void block(BlockedResult blocked);
@@ -302,7 +302,7 @@ class Call {
   // Runs a nested command, such as one that a script calls, with the client's rights, and appends
   // its reply or error. Never throws. If the outcome is not kDone, the caller must pass it to
   // end_like().
-  [[nodiscard]] Outcome run(Arguments words, Reply& out) noexcept;
+  [[nodiscard]] Outcome run(Arguments words, ReplyWriter& out) noexcept;
 
  private:
   static constexpr uint64_t kStepsPerYield = 256;

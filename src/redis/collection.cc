@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/limits.h"
-#include "redis/members.h"
+#include "redis/member_collection.h"
 #include "redis/number/score.h"
 
 namespace quorate::redis {
@@ -60,7 +60,7 @@ bool parse_head(std::string_view value, CollectionHeader& head) {
 }
 
 void append_head(const CollectionHeader& head, std::string& out) {
-  ShortWriter<30> numbers;
+  FixedBufferWriter<30> numbers;
   numbers.varint(head.id);
   numbers.varint(head.count);
   numbers.varint(head.bytes);
@@ -92,9 +92,9 @@ void for_each_field_ttl(const state::Table& table, const CollectionHeader& head,
 
 // ---- collections --------------------------------------------------------------------------------
 
-Collection::Collection(Call& call, Address at, Type type, OpenMode open)
+Collection::Collection(Call& call, DbKey at, Type type, OpenMode open)
     : call_(call), at_(at), type_(type) {
-  const Key key = open == kReplace ? Key() : call.find(at);
+  const KeyEntry key = open == kReplace ? KeyEntry() : call.find(at);
   if (key.found) {
     Call::require(key.type == type, kWrongType);
     CollectionHeader head;
@@ -151,7 +151,7 @@ bool Collection::save() {
 
 // ---- rows ---------------------------------------------------------------------------------------
 
-CollectionRows::CollectionRows(Call& call, MetaRows meta_rows, std::string_view tag)
+CollectionRows::CollectionRows(Call& call, MetaRowKind meta_rows, std::string_view tag)
     : call_(&call), tag_(meta_rows_prefix(call.session.view.keyspace())) {
   tag_.append(1, static_cast<char>(meta_rows)).append(tag);
 }

@@ -37,13 +37,13 @@ inline constexpr uint64_t kSeekSteps = 6;
 // view that is cheap to copy; its collection must outlive it.
 //
 // A small set or sorted set is stored in a single value (compact.h), and has no rows. This class
-// can still read it, from a decoded copy, but only the class Members can change it.
+// can still read it, from a decoded copy, but only the class MemberCollection can change it.
 class CollectionRows {
  public:
   using Decoded = std::shared_ptr<const compact::DecodedRows>;
 
   // Opens metadata rows of the keyspace, such as its scripts or settings. They belong to no key.
-  CollectionRows(Call& call, MetaRows meta_rows, std::string_view tag = {});
+  CollectionRows(Call& call, MetaRowKind meta_rows, std::string_view tag = {});
 
   // Returns the value of the row, or nullopt. The view is valid until the store next changes.
   [[nodiscard]] std::optional<std::string_view> find(std::string_view name) const;
@@ -123,7 +123,7 @@ class Collection {
     kReplace,  // starts empty and without TTL; save() replaces the key of any type
   };
   // The key's name must outlive the object.
-  Collection(Call& call, Address at, Type type, OpenMode open = kAsItIs);
+  Collection(Call& call, DbKey at, Type type, OpenMode open = kAsItIs);
   Collection(Call& call, std::string_view key, Type type, OpenMode open = kAsItIs)
       : Collection(call, call.address(key), type, open) {}
   Collection(const Collection&) = delete;
@@ -144,7 +144,7 @@ class Collection {
   uint64_t count = 0;  // the number of elements, maintained by the subclass
   std::string fields;  // the type-specific part of the head
   Stamp expires = Stamp::never();
-  Stamp fields_expire = Stamp::never();  // see Key::fields_expire
+  Stamp fields_expire = Stamp::never();  // see KeyEntry::fields_expire
 
  protected:
   [[nodiscard]] Call& call() const { return call_; }
@@ -167,7 +167,7 @@ class Collection {
   void allocate(uint64_t bytes);
 
   Call& call_;
-  const Address at_;
+  const DbKey at_;
   const Type type_;
   bool found_ = false;
   uint64_t id_ = 0;

@@ -21,7 +21,7 @@ class Call;
 // The words of a command; the first is its name.
 using Arguments = std::span<const std::string_view>;
 
-enum Flag : uint32_t {
+enum CommandFlag : uint32_t {
   // COMMAND reports these flags under their Redis names.
   kWrite = 1u << 0,
   kReadOnly = 1u << 1,
@@ -54,7 +54,7 @@ enum Flag : uint32_t {
   kStopsScript = 1u << 19,  // is served even while a script is running: SCRIPT KILL
   kPut = 1u << 20,          // SET: without options, it can be sent as the faster kv::Put
   // The command may read keys that are not among its arguments, as SORT_RO does with BY or GET. The
-  // client's rights (Access) must be sent along, so that those keys can be checked.
+  // client's rights (ClientAccess) must be sent along, so that those keys can be checked.
   kReadsOtherKeys = 1u << 21,
   kSelectsDb = 1u << 22,  // changes the database of the connection
   kDangerous = 1u << 23,  // a grant can deny it (rights::kDangerous): KEYS, FLUSHALL
@@ -91,7 +91,7 @@ struct LookupCounters {
 };
 
 // How often scripts have called one command, for INFO commandstats and the audit log.
-struct ScriptCalls {
+struct ScriptCallCount {
   std::string_view name = {};
   std::string_view subcommand = {};  // empty if the command has none
   uint64_t executed = 0;
@@ -105,7 +105,7 @@ struct ScriptCalls {
     io("failed", self.failed);
     io("denied", self.denied);
   }
-  bool operator==(const ScriptCalls&) const = default;
+  bool operator==(const ScriptCallCount&) const = default;
 };
 
 // Estimates how many bytes a command copies, within the state or into its reply, if one of its keys
@@ -129,7 +129,7 @@ template <size_t kFirstOption>
 [[nodiscard]] uint64_t range_copied(Arguments arguments, uint64_t size);
 
 // Describes which arguments of a command are keys, as in the reply of Redis's COMMAND.
-struct Keys {
+struct KeyPositions {
   int first = 0;  // position among the arguments; 0: none
   int last = 0;   // negative: counted from the end
   int step = 0;
@@ -144,18 +144,18 @@ struct Keys {
   // accepts such a command, until it has also used up its memory reserve.
   bool uses_reserve = false;
 
-  [[nodiscard]] constexpr Keys with(CopyEstimator estimate) const {
+  [[nodiscard]] constexpr KeyPositions with(CopyEstimator estimate) const {
     return {first, last, step, find, estimate, uses_reserve};
   }
-  [[nodiscard]] constexpr Keys using_reserve() const {
+  [[nodiscard]] constexpr KeyPositions using_reserve() const {
     return {first, last, step, find, copied, true};
   }
 };
-inline constexpr Keys kNoKey = {};
-inline constexpr Keys kOneKey = {1, 1, 1};
-inline constexpr Keys kEachKey = {1, -1, 1};
-// A helper for Keys::find, for arguments of the form "numkeys key [key ...]" as in EVAL. `at` is
-// the position of numkeys.
+inline constexpr KeyPositions kNoKey = {};
+inline constexpr KeyPositions kOneKey = {1, 1, 1};
+inline constexpr KeyPositions kEachKey = {1, -1, 1};
+// A helper for KeyPositions::find, for arguments of the form "numkeys key [key ...]" as in EVAL.
+// `at` is the position of numkeys.
 void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses);
 
 // The format level (state::kFormatLevel) of the release that added a command or an option.
@@ -169,8 +169,9 @@ class FormatLevel {
   constexpr explicit FormatLevel(uint8_t number, OfOptions of_options = nullptr)
       : number_(number), of_options_(of_options) {}
   // Use this for a command that gained options in a later release. `options` returns the format
-  // level that a call's options need. The command must treat them as unknown while Session::level
-  // is lower, so that old and new replicas both reject them until the cluster is upgraded.
+  // level that a call's options need. The command must treat them as unknown while
+  // BatchContext::level is lower, so that old and new replicas both reject them until the cluster
+  // is upgraded.
   [[nodiscard]] constexpr FormatLevel with(OfOptions options) const {
     return FormatLevel(number_, options);
   }
@@ -200,7 +201,7 @@ struct Command {
   std::string_view name;  // lower case
   int arity;              // includes the name; -N means at least N
   uint32_t flags;
-  Keys keys;
+  KeyPositions keys;
   std::string_view group;  // as in COMMAND DOCS, such as "string"
   std::string_view since;  // the version of Redis that introduced it
   FormatLevel level;

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <charconv>
 
-#include "redis/members.h"
+#include "redis/member_collection.h"
 #include "state/decimal.h"
 
 namespace quorate::redis::compact {
@@ -26,7 +26,7 @@ uint64_t header_of(std::string_view member) {
 
 }  // namespace
 
-bool Iterator::next() {
+bool MemberIterator::next() {
   offset_ = fields_.size() - reader_.left();
   header_ = reader_.varint();
   text_ = reader_.raw(is_integer() ? 0 : header_ / 2);
@@ -34,7 +34,7 @@ bool Iterator::next() {
   return reader_.ok();
 }
 
-bool Iterator::find(std::string_view member) {
+bool MemberIterator::find(std::string_view member) {
   const uint64_t header = header_of(member);
   while (next()) {
     if (header_ == header && (is_integer() || text_ == member)) {
@@ -44,7 +44,7 @@ bool Iterator::find(std::string_view member) {
   return false;
 }
 
-std::string_view Iterator::member() {
+std::string_view MemberIterator::member() {
   if (!is_integer()) {
     return text_;
   }
@@ -63,7 +63,7 @@ void append(std::string& fields, std::string_view member) {
 
 void insert(std::string& fields, std::string_view member, std::string_view score) {
   size_t offset = fields.size();
-  for (Iterator at(fields, score.size()); !score.empty() && at.next();) {
+  for (MemberIterator at(fields, score.size()); !score.empty() && at.next();) {
     const int order = at.score().compare(score);
     if (order > 0 || (order == 0 && at.member() > member)) {
       offset = at.offset();
@@ -80,7 +80,7 @@ DecodedRows::DecodedRows(std::string_view fields, size_t score_bytes, Order orde
   std::vector<size_t> ends;
   ends.reserve(kCountMax);
   bytes_.reserve(2 * fields.size());
-  for (Iterator at(fields, score_bytes); at.next(); ends.push_back(bytes_.size())) {
+  for (MemberIterator at(fields, score_bytes); at.next(); ends.push_back(bytes_.size())) {
     if (order == Order::kByMember) {
       append_member_row(at.member(), bytes_);
       bytes_.append(at.score());

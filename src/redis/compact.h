@@ -26,10 +26,10 @@ inline constexpr size_t kBytesMax = 2 * 1024;
 
 // Iterates over encoded members. The views that it returns are valid until `fields` changes or the
 // iterator moves.
-class Iterator {
+class MemberIterator {
  public:
   // `score_bytes` is the size of the score after each member: 0 for a plain set.
-  Iterator(std::string_view fields, size_t score_bytes)
+  MemberIterator(std::string_view fields, size_t score_bytes)
       : fields_(fields), reader_(fields), score_bytes_(score_bytes) {}
 
   // Moves to the next member; the first call moves to the first member. Returns false at the end.

@@ -48,7 +48,7 @@ class Harness {
       EXPECT_EQ(leader.digest(), digest);
       body = result.command;
     }
-    last = std::get<kv::BatchResult>(kv::decode_answer(apply(body)));
+    last = std::get<kv::RedisBatchResult>(kv::decode_answer(apply(body)));
     db = last.db;
     const bool is_script = row != nullptr && (row->flags & kSpeculative) != 0;
     EXPECT_TRUE(!last.replies.starts_with('-') || is_script || leader.digest() == digest);
@@ -89,19 +89,19 @@ class Harness {
     return text;
   }
 
-  state::HostedMachine<kv::State> leader{kv::State::Options{.make_interpreter = make_lua}};
+  state::MachineAdapter<kv::State> leader{kv::State::Options{.make_interpreter = make_lua}};
   Stamp now = Stamp::from_millis(1'700'000'000'000);
-  Db db = 0;
+  DbIndex db = 0;
   bool is_resp3 = false;
   bool checks_invariants = true;  // the check visits every row
-  Access access;
+  ClientAccess access;
   kv::RedisBatch::GrowthPolicy growth = kv::RedisBatch::GrowthPolicy::kAny;
   std::string pop_id;
   state::Yielder* yielder = nullptr;  // used for speculative execution
-  kv::BatchResult last;
+  kv::RedisBatchResult last;
 
  private:
-  state::HostedMachine<kv::State> replica_;
+  state::MachineAdapter<kv::State> replica_;
   Index index_;
   std::string answer_;
 };

@@ -33,7 +33,7 @@ inline constexpr uint8_t kNoCluster = 1 << 3;
 
 class Interpreter {
  public:
-  struct Source {
+  struct ScriptSource {
     std::string_view hash;
     // The source without its "#!" line. It may point into the store, so a write invalidates it.
     std::string_view code;
@@ -44,7 +44,7 @@ class Interpreter {
     uint8_t flags = 0;
   };
   struct Invocation {
-    Source source;
+    ScriptSource source;
     std::string_view function = {};  // the function for FCALL; empty for EVAL
     Arguments keys = {};
     Arguments arguments = {};
@@ -54,10 +54,10 @@ class Interpreter {
   virtual ~Interpreter() = default;
 
   // Fails unless the script compiles.
-  virtual void compile(Call& call, Source script) = 0;
+  virtual void compile(Call& call, ScriptSource script) = 0;
   // Runs the top-level code of a function library (FUNCTION LOAD), and returns the functions that
   // the code has registered.
-  [[nodiscard]] virtual std::vector<Function> load(Call& call, Source library) = 0;
+  [[nodiscard]] virtual std::vector<Function> load(Call& call, ScriptSource library) = 0;
   // Writes the script's result or error to the reply. An error does not undo the script's writes.
   virtual void run(Call& call, const Invocation& invocation) = 0;
 

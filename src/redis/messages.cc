@@ -7,20 +7,20 @@
 
 #include "base/limits.h"
 #include "redis/families.h"
-#include "redis/members.h"
+#include "redis/member_collection.h"
 
 namespace quorate::redis {
 namespace {
 
-std::string subscriptions_prefix(const StoreView& view, Subscription kind) {
-  return meta_rows_prefix(view.keyspace()) + static_cast<char>(MetaRows::kSubscriptions) +
+std::string subscriptions_prefix(const StoreView& view, SubscriptionKind kind) {
+  return meta_rows_prefix(view.keyspace()) + static_cast<char>(MetaRowKind::kSubscriptions) +
          static_cast<char>(kind);
 }
 
 // Calls visit(channel or pattern, count) for each subscription to `name`, or for all subscriptions
 // if no name is given.
 template <class Visit>
-void each_subscription(const StoreView& view, Subscription kind, const std::string_view* name,
+void each_subscription(const StoreView& view, SubscriptionKind kind, const std::string_view* name,
                        Visit&& visit) {
   std::string prefix = subscriptions_prefix(view, kind);
   const size_t begin = prefix.size();
@@ -33,7 +33,7 @@ void each_subscription(const StoreView& view, Subscription kind, const std::stri
   }
 }
 
-uint64_t count_subscribers(const StoreView& view, Subscription kind, std::string_view channel) {
+uint64_t count_subscribers(const StoreView& view, SubscriptionKind kind, std::string_view channel) {
   uint64_t sum = 0;
   each_subscription(view, kind, &channel, [&](std::string_view, uint64_t count) { sum += count; });
   return sum;
@@ -46,7 +46,7 @@ uint64_t count_subscribers(const StoreView& view, Subscription kind, std::string
 // it.
 bool may_have_receivers(const StoreView& view, std::string_view channel) {
   constexpr size_t kPatternsMax = 32;
-  const std::string prefix = subscriptions_prefix(view, Subscription::kPattern);
+  const std::string prefix = subscriptions_prefix(view, SubscriptionKind::kPattern);
   size_t count = 0;
   for (auto at = view.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
@@ -55,16 +55,16 @@ bool may_have_receivers(const StoreView& view, std::string_view channel) {
       return true;
     }
   }
-  return count_subscribers(view, Subscription::kChannel, channel) > 0;
+  return count_subscribers(view, SubscriptionKind::kChannel, channel) > 0;
 }
 
 // Counts channel and pattern subscribers.
 uint64_t count_receivers(Call& call, std::string_view channel) {
   const StoreView& view = call.session.view;
   call.maybe_yield(2 * kSeekSteps + channel.size() / 32);
-  uint64_t sum = count_subscribers(view, Subscription::kChannel, channel);
+  uint64_t sum = count_subscribers(view, SubscriptionKind::kChannel, channel);
   each_subscription(
-      view, Subscription::kPattern, nullptr, [&](std::string_view pattern, uint64_t count) {
+      view, SubscriptionKind::kPattern, nullptr, [&](std::string_view pattern, uint64_t count) {
         call.maybe_yield(2 + pattern.size() / 32);
         if (channel.starts_with(literal_prefix(pattern))) {
           call.maybe_yield(GlobPattern::steps_to_compile(pattern.size()) +
@@ -88,7 +88,7 @@ void publish(Call& call) {
   const StoreView& view = call.session.view;
   check_channel(call[1]);
   Call::require(call[2].size() <= limits::kValueBytesMax, "TOOLARGE a message has at most 8 MiB");
-  const uint64_t receivers = kIsSharded ? count_subscribers(view, Subscription::kShard, call[1])
+  const uint64_t receivers = kIsSharded ? count_subscribers(view, SubscriptionKind::kShard, call[1])
                                         : count_receivers(call, call[1]);
   if (receivers > 0) {
     call.store().emit(call[1], call[2], kIsSharded);
@@ -96,12 +96,12 @@ void publish(Call& call) {
   call.reply.integer(static_cast<int64_t>(receivers));
 }
 
-template <Subscription kKind>
+template <SubscriptionKind kKind>
 void list_channels(Call& call) {
   Call::require(call.size() <= 3, "ERR unknown subcommand or wrong number of arguments for '" +
                                       std::string(call[1]) + "'. Try PUBSUB HELP.");
   const GlobPattern pattern(call, call.size() == 3 ? call[2] : "*");
-  const Reply::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint mark = call.reply.mark();
   std::optional<std::string_view> last;
   size_t count = 0;
   each_subscription(call.session.view, kKind, nullptr, [&](std::string_view channel, uint64_t) {
@@ -114,7 +114,7 @@ void list_channels(Call& call) {
   call.reply.array_since(mark, count);
 }
 
-template <Subscription kKind>
+template <SubscriptionKind kKind>
 void count_channels(Call& call) {
   call.reply.array(2 * (call.size() - 2));
   for (const std::string_view channel : call.arguments.subspan(2)) {
@@ -126,7 +126,7 @@ void count_channels(Call& call) {
 void count_patterns(Call& call) {
   std::optional<std::string_view> last;
   int64_t count = 0;
-  each_subscription(call.session.view, Subscription::kPattern, nullptr,
+  each_subscription(call.session.view, SubscriptionKind::kPattern, nullptr,
                     [&](std::string_view pattern, uint64_t) {
                       call.maybe_yield();
                       if (std::exchange(last, pattern) != pattern) {
@@ -146,7 +146,7 @@ void set_subscribers(Call& call) {
   Call::require(read_whole(call[1], listener) && read_whole(call[4], count), kNotAnInteger);
   Call::require(call[2] == "c" || call[2] == "p" || call[2] == "s", kSyntaxError);
   check_channel(call[3]);
-  const CollectionRows rows(call, MetaRows::kSubscriptions, call[2]);
+  const CollectionRows rows(call, MetaRowKind::kSubscriptions, call[2]);
   std::string name;
   Writer(name).bytes(call[3]);
   append_big_endian(listener, name);
@@ -175,18 +175,18 @@ void channel_keys(Arguments arguments, KeyUses& uses) {
 void every_channel(Arguments, KeyUses& uses) { uses.push_back({"", rights::kRead}); }
 
 constexpr uint32_t kAnyState = kLoading | kStale;
-constexpr Keys kListed = {.find = every_channel};
-constexpr Keys kCounted = {.find = channel_keys};
+constexpr KeyPositions kListed = {.find = every_channel};
+constexpr KeyPositions kCounted = {.find = channel_keys};
 
 constexpr Command kPubsub[] = {
     {"channels", -2, kAnyState, kListed, kMessageGroup, "2.8.0", kLevel1,
-     "Lists the channels that have subscribers.", list_channels<Subscription::kChannel>},
+     "Lists the channels that have subscribers.", list_channels<SubscriptionKind::kChannel>},
     {"shardchannels", -2, kAnyState, kListed, kMessageGroup, "7.0.0", kLevel1,
-     "Lists the shard channels that have subscribers.", list_channels<Subscription::kShard>},
+     "Lists the shard channels that have subscribers.", list_channels<SubscriptionKind::kShard>},
     {"numsub", -2, kAnyState, kCounted, kMessageGroup, "2.8.0", kLevel1,
-     "Counts the subscribers of channels.", count_channels<Subscription::kChannel>},
+     "Counts the subscribers of channels.", count_channels<SubscriptionKind::kChannel>},
     {"shardnumsub", -2, kAnyState, kCounted, kMessageGroup, "7.0.0", kLevel1,
-     "Counts the subscribers of shard channels.", count_channels<Subscription::kShard>},
+     "Counts the subscribers of shard channels.", count_channels<SubscriptionKind::kShard>},
     {"numpat", 2, kAnyState, kNoKey, kMessageGroup, "2.8.0", kLevel1,
      "Counts the patterns that have subscribers.", count_patterns},
     {"help", 2, kAnyState, kNoKey, kMessageGroup, "6.2.0", kLevel1, "Lists the subcommands.",
@@ -229,16 +229,16 @@ uint64_t listener_of(std::string_view table_key) {
 }
 
 std::string_view setting_of(const StoreView& view, std::string_view name) {
-  std::string key = meta_rows_prefix(view.keyspace()) + static_cast<char>(MetaRows::kSettings);
+  std::string key = meta_rows_prefix(view.keyspace()) + static_cast<char>(MetaRowKind::kSettings);
   return view.table().find(key.append(name)).value_or("");
 }
 
-void notify(Store& store, Event event, std::string_view name, Address at,
+void notify(Store& store, KeyspaceEventClass event, std::string_view name, DbKey at,
             const std::function<void(uint64_t)>& charge) {
   const std::string flags(setting_of(store, kNotifySetting));
   const auto has = [&](char flag) { return flags.find(flag) != std::string::npos; };
   charge(1);
-  if (!has(static_cast<char>(event)) && (event == Event::kNew || !has('A'))) {
+  if (!has(static_cast<char>(event)) && (event == KeyspaceEventClass::kNew || !has('A'))) {
     return;
   }
   const std::string key(at.key);

@@ -23,7 +23,7 @@ namespace quorate::redis {
 // its messages.
 inline constexpr std::string_view kMessageGroup = "pubsub";
 
-enum class Subscription : char { kChannel = 'c', kPattern = 'p', kShard = 's' };
+enum class SubscriptionKind : char { kChannel = 'c', kPattern = 'p', kShard = 's' };
 
 // The settings of a keyspace that CONFIG SET changes.
 inline constexpr std::string_view kNotifySetting = "notify-keyspace-events";
@@ -34,7 +34,7 @@ inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
 
 // Publishes the keyspace notifications for an event, if notify-keyspace-events enables them. Calls
 // `charge` with the work done, so that it counts towards the command's work limit (WorkBudget).
-void notify(Store& store, Event event, std::string_view name, Address at,
+void notify(Store& store, KeyspaceEventClass event, std::string_view name, DbKey at,
             const std::function<void(uint64_t steps)>& charge);
 // Each subscription is stored as a row whose key ends with the id of the subscribed node process
 // (the listener). Returns that id.

@@ -162,7 +162,7 @@ class Recorder final : private state::AnswerSink {
 
   void propose(std::string_view body, std::string writes) {
     state::BatchCommand command{.service = state::ServiceId::kKv,
-                                .key = state::CommandKey::of(std::to_string(line_)),
+                                .key = state::IdempotencyKey::of(std::to_string(line_)),
                                 .body = body,
                                 .level = level_};
     state::SpeculationResult result;
@@ -202,7 +202,7 @@ class Recorder final : private state::AnswerSink {
 
   void on_answer(size_t, const Status&, std::string_view bytes) override {
     const kv::Answer answer = kv::decode_answer(bytes);
-    const auto* const ran = std::get_if<kv::BatchResult>(&answer);
+    const auto* const ran = std::get_if<kv::RedisBatchResult>(&answer);
     replies_ = ran == nullptr ? "-" : ran->replies;
     if (replies_.starts_with('$')) {
       last_string_ = Harness::shown(replies_);

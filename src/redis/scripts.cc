@@ -5,11 +5,11 @@
 // value. Scripts that EVAL has cached get an increasing sequence number ("age"), so that the oldest
 // can be evicted first. A script from SCRIPT LOAD has age 0, and is never evicted.
 //
-// MetaRows::kScripts:
+// MetaRowKind::kScripts:
 //   `s` SHA-1   -> age u64, source
 //   `a` age u64 -> SHA-1
 //   `u` user    -> total size of the scripts that the user has loaded u64 (see kUserBytesMax)
-// MetaRows::kFunctions:
+// MetaRowKind::kFunctions:
 //   `l` library name             -> the encoded `_library` command that has stored the library
 //   `f` lower-case function name -> flags u8, length-prefixed function name, library name
 // Both:
@@ -19,7 +19,7 @@
 #include "base/crc.h"
 #include "redis/families.h"
 #include "redis/interpreter.h"
-#include "redis/members.h"
+#include "redis/member_collection.h"
 
 namespace quorate::redis {
 namespace {
@@ -53,7 +53,7 @@ Interpreter& interpreter_of(const Call& call) {
 // command, and returns its error text, or "" on success.
 std::string change(Call& call, const Texts& words) {
   std::string text;
-  Reply reply(text, 2);
+  ReplyWriter reply(text, 2);
   if (const Outcome outcome = call.run(words, reply); outcome != Outcome::kDone) {
     Call::end_like(outcome);
   }
@@ -76,14 +76,14 @@ std::string eight_bytes(uint64_t number) {
 
 // Updates the total size of the stored scripts or functions, which is kept in the row named "b".
 // Returns the new total.
-uint64_t account(Call& call, MetaRows meta_rows, uint64_t added, uint64_t removed) {
+uint64_t account(Call& call, MetaRowKind meta_rows, uint64_t added, uint64_t removed) {
   const CollectionRows rows(call, meta_rows);
   const uint64_t sum = read_big_endian(rows.find("b").value_or("")) + added - removed;
   rows.put("b", eight_bytes(sum));
   return sum;
 }
 
-void clear_meta_rows(Call& call, MetaRows meta_rows) {
+void clear_meta_rows(Call& call, MetaRowKind meta_rows) {
   const CollectionRows rows(call, meta_rows);
   for (CollectionRows::Cursor at = rows.first(); at.valid(); at.next()) {
     rows.erase(at.name());
@@ -95,15 +95,15 @@ void require_at_most(const Call& call, size_t words) {
                                           std::string(call[1]) + "'. Try FUNCTION HELP.");
 }
 
-template <MetaRows kMetaRows>
+template <MetaRowKind kMetaRows>
 void flush_sources(Call& call) {
-  if (kMetaRows == MetaRows::kFunctions) {
+  if (kMetaRows == MetaRowKind::kFunctions) {
     require_at_most(call, 3);
   }
   Call::require(
       call.size() == 2 || (call.size() == 3 && (call.is(2, "sync") || call.is(2, "async"))),
-      kMetaRows == MetaRows::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
-                                      : "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
+      kMetaRows == MetaRowKind::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
+                                         : "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
   clear_meta_rows(call, kMetaRows);
   call.reply.ok();
 }
@@ -176,7 +176,7 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
     }
   }
   // A SELECT inside the script must not affect the caller.
-  const Db db = call.session.db;
+  const DbIndex db = call.session.db;
   interpreter_of(call).run(call, invocation);
   call.session.db = db;
 }
@@ -186,7 +186,7 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
 // runs, and clients send it again when EVALSHA fails.
 bool may_cache(Call& call, std::string_view source) {
   return call.session.access.may(rights::kWrite, {}) ||
-         read_big_endian(CollectionRows(call, MetaRows::kScripts).find("b").value_or("")) +
+         read_big_endian(CollectionRows(call, MetaRowKind::kScripts).find("b").value_or("")) +
                  source.size() <=
              kUserBytesMax;
 }
@@ -196,7 +196,7 @@ void eval(Call& call) {
   const std::string hash = interpreter_of(call).hash_of(call[1]);
   invocation.source = {hash, call[1]};
   const std::optional<uint8_t> flags = take_flags(invocation.source.code);
-  if (!CollectionRows(call, MetaRows::kScripts, "s").find(hash).has_value() &&
+  if (!CollectionRows(call, MetaRowKind::kScripts, "s").find(hash).has_value() &&
       may_cache(call, call[1])) {
     interpreter_of(call).compile(call, invocation.source);
     change(call, {"_script", hash, call[1], "eval"});
@@ -212,7 +212,7 @@ void evalsha(Call& call) {
   std::transform(call[1].begin(), call[1].end(), digits.begin(), lower_case_of);
   const std::string_view hash(digits.data(), digits.size());
   const std::optional<std::string_view> row =
-      CollectionRows(call, MetaRows::kScripts, "s").find(hash);
+      CollectionRows(call, MetaRowKind::kScripts, "s").find(hash);
   Call::require(row.has_value(), kNoSuchScript);
   invocation.source = {hash, row->substr(kAgeBytes)};
   const std::optional<uint8_t> flags = take_flags(invocation.source.code);
@@ -226,11 +226,11 @@ void find_script_keys(Arguments arguments, KeyUses& uses) {
 // ---- scripts ------------------------------------------------------------------------------------
 
 void erase_script(Call& call, const std::string& hash) {
-  const CollectionRows sources(call, MetaRows::kScripts, "s");
+  const CollectionRows sources(call, MetaRowKind::kScripts, "s");
   if (const std::optional<std::string_view> row = sources.find(hash)) {
     const std::string age(row->substr(0, kAgeBytes));
-    account(call, MetaRows::kScripts, 0, row->size() + kMetaRowBytes);
-    CollectionRows(call, MetaRows::kScripts, "a").erase(age);
+    account(call, MetaRowKind::kScripts, 0, row->size() + kMetaRowBytes);
+    CollectionRows(call, MetaRowKind::kScripts, "a").erase(age);
     sources.erase(hash);
   }
 }
@@ -240,17 +240,18 @@ void erase_script(Call& call, const std::string& hash) {
 void put_script(Call& call) {
   Call::require(call[1].size() == kHashDigits, kSyntaxError);
   erase_script(call, std::string(call[1]));
-  const CollectionRows ages(call, MetaRows::kScripts, "a");
+  const CollectionRows ages(call, MetaRowKind::kScripts, "a");
   const uint64_t bytes = kAgeBytes + call[2].size() + kMetaRowBytes;
   if (call.size() > 4) {
-    const CollectionRows users(call, MetaRows::kScripts, "u");
+    const CollectionRows users(call, MetaRowKind::kScripts, "u");
     const uint64_t sum = read_big_endian(users.find(call[4]).value_or("")) + bytes;
     Call::require(sum <= kUserBytesMax,
                   "OOM a user who may not write all keys can load at most 8 MiB of scripts");
     users.put(call[4], eight_bytes(sum));
   }
   // Make room for the new script by evicting scripts that EVAL has cached, oldest first.
-  for (uint64_t added = bytes; account(call, MetaRows::kScripts, added, 0) > kMetaRowsBytesMax;) {
+  for (uint64_t added = bytes;
+       account(call, MetaRowKind::kScripts, added, 0) > kMetaRowsBytesMax;) {
     const CollectionRows::Cursor oldest = ages.first();
     Call::require(oldest.valid(), kMetaRowsAreFull);
     erase_script(call, std::string(oldest.value()));
@@ -262,20 +263,20 @@ void put_script(Call& call) {
     row = eight_bytes(newest.valid() ? read_big_endian(newest.name()) + 1 : 1);
     ages.put(row, call[1]);
   }
-  CollectionRows(call, MetaRows::kScripts, "s").put(call[1], row.append(call[2]));
+  CollectionRows(call, MetaRowKind::kScripts, "s").put(call[1], row.append(call[2]));
   call.reply.ok();
 }
 
 void load_script(Call& call) {
   const std::string hash = interpreter_of(call).hash_of(call[2]);
   const std::optional<std::string_view> row =
-      CollectionRows(call, MetaRows::kScripts, "s").find(hash);
+      CollectionRows(call, MetaRowKind::kScripts, "s").find(hash);
   if (!row.has_value() || read_big_endian(*row) != 0) {
     std::string_view code = call[2];
     take_flags(code);
     interpreter_of(call).compile(call, {hash, code});
     Texts words = {"_script", hash, call[2], "load"};
-    if (const Access& access = call.session.access; !access.may(rights::kWrite, {})) {
+    if (const ClientAccess& access = call.session.access; !access.may(rights::kWrite, {})) {
       words.push_back(access.user);
     }
     must_change(call, words);
@@ -286,7 +287,7 @@ void load_script(Call& call) {
 // SCRIPT EXISTS. If the keyspace has several partitions, only scripts from SCRIPT LOAD are
 // reported. EVAL stores a script in just one partition, so EVALSHA could fail in the others.
 void have_scripts(Call& call) {
-  const CollectionRows sources(call, MetaRows::kScripts, "s");
+  const CollectionRows sources(call, MetaRowKind::kScripts, "s");
   call.reply.array(call.size() - 2);
   for (const std::string_view hash : call.arguments.subspan(2)) {
     const auto row = sources.find(lower_case(hash.substr(0, kHashDigits + 1)));
@@ -302,7 +303,12 @@ void kill_nothing(Call&) { Call::fail("NOTBUSY No scripts in execution right now
 // The argument positions of the internal command that stores a library:
 //   _library name hash source [function flags description]...
 // `flags` is one byte. `description` is "+" followed by the text, or "" if the function has none.
-enum LibraryArgument : size_t { kLibraryName = 1, kLibraryHash, kLibrarySource, kFirstFunction };
+enum LibraryArgumentIndex : size_t {
+  kLibraryName = 1,
+  kLibraryHash,
+  kLibrarySource,
+  kFirstFunction
+};
 constexpr size_t kWordsPerFunction = 3;
 
 Texts words_of_library(std::string_view row) {
@@ -314,16 +320,16 @@ Texts words_of_library(std::string_view row) {
 }
 
 bool erase_library(Call& call, std::string_view name) {
-  const CollectionRows libraries(call, MetaRows::kFunctions, "l");
+  const CollectionRows libraries(call, MetaRowKind::kFunctions, "l");
   const std::string row(libraries.find(name).value_or(""));
   if (row.empty()) {
     return false;
   }
   const Texts words = words_of_library(row);
   for (size_t at = kFirstFunction; at < words.size(); at += kWordsPerFunction) {
-    CollectionRows(call, MetaRows::kFunctions, "f").erase(lower_case(words[at]));
+    CollectionRows(call, MetaRowKind::kFunctions, "f").erase(lower_case(words[at]));
   }
-  account(call, MetaRows::kFunctions, 0, row.size() + words.size() * kMetaRowBytes);
+  account(call, MetaRowKind::kFunctions, 0, row.size() + words.size() * kMetaRowBytes);
   return libraries.erase(name);
 }
 
@@ -331,7 +337,7 @@ bool erase_library(Call& call, std::string_view name) {
 // FUNCTION RESTORE with FLUSH. RESTORE cannot call FUNCTION FLUSH, because Call::run() refuses that
 // command if the keyspace has several partitions.
 void erase_libraries(Call& call) {
-  clear_meta_rows(call, MetaRows::kFunctions);
+  clear_meta_rows(call, MetaRowKind::kFunctions);
   call.reply.ok();
 }
 
@@ -341,9 +347,9 @@ void put_library(Call& call) {
   erase_library(call, call[kLibraryName]);
   std::string row;
   append_command(call.arguments, row);
-  CollectionRows(call, MetaRows::kFunctions, "l").put(call[kLibraryName], row);
-  Call::require(account(call, MetaRows::kFunctions, row.size() + call.size() * kMetaRowBytes, 0) <=
-                    kMetaRowsBytesMax,
+  CollectionRows(call, MetaRowKind::kFunctions, "l").put(call[kLibraryName], row);
+  Call::require(account(call, MetaRowKind::kFunctions, row.size() + call.size() * kMetaRowBytes,
+                        0) <= kMetaRowsBytesMax,
                 kMetaRowsAreFull);
   for (size_t at = kFirstFunction; at < call.size(); at += kWordsPerFunction) {
     for (const std::string_view name : {call[at], call[kLibraryName]}) {
@@ -352,7 +358,7 @@ void put_library(Call& call) {
     Call::require(call[at + 1].size() == 1, kSyntaxError);
     row = call[at + 1];
     Writer(row).bytes(call[at]);
-    if (!CollectionRows(call, MetaRows::kFunctions, "f")
+    if (!CollectionRows(call, MetaRowKind::kFunctions, "f")
              .put(lower_case(call[at]), row.append(call[kLibraryName]))) {
       Call::fail("ERR Function " + std::string(call[at]) + " already exists");
     }
@@ -389,7 +395,7 @@ std::string_view add_library(Call& call, std::string_view source, bool replaces,
                              const std::string& quote) {
   std::string_view code = source;
   const std::string_view name = take_library_name(code);
-  if (!replaces && CollectionRows(call, MetaRows::kFunctions, "l").find(name).has_value()) {
+  if (!replaces && CollectionRows(call, MetaRowKind::kFunctions, "l").find(name).has_value()) {
     Call::fail("ERR Library " + quote + std::string(name) + quote + " already exists");
   }
   const std::string hash = interpreter_of(call).hash_of(source);
@@ -421,20 +427,20 @@ void delete_library(Call& call) {
 }
 
 void fcall(Call& call) {
-  const auto row = CollectionRows(call, MetaRows::kFunctions, "f").find(lower_case(call[1]));
+  const auto row = CollectionRows(call, MetaRowKind::kFunctions, "f").find(lower_case(call[1]));
   Call::require(row.has_value(), "ERR Function not found");
   Interpreter::Invocation invocation = invocation_of(call, "ERR Bad number of keys provided");
   Reader reader(row->substr(1));
   const std::string function(reader.bytes());
-  const Texts words =
-      words_of_library(CollectionRows(call, MetaRows::kFunctions, "l").find(reader.rest()).value());
+  const Texts words = words_of_library(
+      CollectionRows(call, MetaRowKind::kFunctions, "l").find(reader.rest()).value());
   invocation.function = function;
   invocation.source = {words[kLibraryHash], words[kLibrarySource]};
   take_shebang(invocation.source.code, kSyntaxError);
   run_invocation(call, invocation, static_cast<uint8_t>(row->front()));
 }
 
-void describe_library(const Texts& words, bool with_code, Reply& reply) {
+void describe_library(const Texts& words, bool with_code, ReplyWriter& reply) {
   reply.map(with_code ? 4 : 3);
   reply.field("library_name", words[kLibraryName]);
   reply.field("engine", "LUA");
@@ -478,9 +484,9 @@ void list_libraries(Call& call) {
       Call::fail("ERR Unknown argument " + std::string(call[at].substr(0, kShebangBytesMax)));
     }
   }
-  const Reply::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint mark = call.reply.mark();
   size_t count = 0;
-  for (CollectionRows::Cursor at = CollectionRows(call, MetaRows::kFunctions, "l").first();
+  for (CollectionRows::Cursor at = CollectionRows(call, MetaRowKind::kFunctions, "l").first();
        at.valid(); at.next()) {
     if (!pattern.has_value() || pattern->matches(lower_case(at.name()))) {
       describe_library(words_of_library(at.value()), with_code, call.reply);
@@ -498,15 +504,15 @@ void count_functions(Call& call) {
   call.reply.map(1);
   call.reply.bulk("LUA");
   call.reply.map(2);
-  call.reply.field("libraries_count", CollectionRows(call, MetaRows::kFunctions, "l").size());
-  call.reply.field("functions_count", CollectionRows(call, MetaRows::kFunctions, "f").size());
+  call.reply.field("libraries_count", CollectionRows(call, MetaRowKind::kFunctions, "l").size());
+  call.reply.field("functions_count", CollectionRows(call, MetaRowKind::kFunctions, "f").size());
 }
 
 // FUNCTION DUMP. The payload is the CRC32C of the rest as a u64, followed by the source of each
 // library with its length. This is not the format of Redis.
 void dump_libraries(Call& call) {
   std::string sources;
-  for (CollectionRows::Cursor at = CollectionRows(call, MetaRows::kFunctions, "l").first();
+  for (CollectionRows::Cursor at = CollectionRows(call, MetaRowKind::kFunctions, "l").first();
        at.valid(); at.next()) {
     Writer(sources).bytes(words_of_library(at.value())[kLibrarySource]);
   }
@@ -539,13 +545,13 @@ void help_function(Call& call) { help(call, "FUNCTION", find_command("function")
 constexpr uint32_t kRuns = kNoScript | kSpeculative | kRunsLua | kMayReplicate | kStale;
 constexpr uint32_t kRunsReading = kNoScript | kSpeculative | kRunsLua | kReadOnly | kStale;
 constexpr uint32_t kManages = kNoScript | kMayReplicate | kEveryGroup;
-constexpr Keys kScriptKeys = {.find = find_script_keys};
+constexpr KeyPositions kScriptKeys = {.find = find_script_keys};
 
 constexpr Command kScriptSubcommands[] = {
     {"exists", -3, kNoScript, kNoKey, "scripting", "2.6.0", kLevel1,
      "Tells which hashes are known.", have_scripts},
     {"flush", -2, kManages | kAllKeys | kDangerous, kNoKey, "scripting", "2.6.0", kLevel1,
-     "Removes all scripts.", flush_sources<MetaRows::kScripts>},
+     "Removes all scripts.", flush_sources<MetaRowKind::kScripts>},
     {"help", 2, kStale, kNoKey, "scripting", "5.0.0", kLevel1, "Shows this text.", help_script},
     {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "2.6.0", kLevel1,
      "Stops the running script, and undoes it.", kill_nothing},
@@ -559,7 +565,7 @@ constexpr Command kFunctionSubcommands[] = {
     {"dump", 2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0", kLevel1,
      "Returns all libraries, for RESTORE.", dump_libraries},
     {"flush", -2, kManages | kAllKeys | kDangerous, kNoKey, "scripting", "7.0.0", kLevel1,
-     "Removes all libraries.", flush_sources<MetaRows::kFunctions>},
+     "Removes all libraries.", flush_sources<MetaRowKind::kFunctions>},
     {"help", 2, kStale, kNoKey, "scripting", "7.0.0", kLevel1, "Shows this text.", help_function},
     {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "7.0.0", kLevel1,
      "Stops the running function, and undoes it.", kill_nothing},

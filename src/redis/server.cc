@@ -30,7 +30,7 @@ void tell_time(Call& call) {
 void select_db(Call& call) {
   const int64_t db = call.integer(1);
   Call::require(db >= 0 && db < kDatabases, "ERR DB index is out of range");
-  call.session.db = static_cast<Db>(db);
+  call.session.db = static_cast<DbIndex>(db);
   call.reply.ok();
 }
 
@@ -73,13 +73,13 @@ void put_setting(Call& call) {
     value = one_of(call, {"volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
                           "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction"});
   }
-  CollectionRows(call, MetaRows::kSettings).put(call[1], value);
+  CollectionRows(call, MetaRowKind::kSettings).put(call[1], value);
   call.reply.ok();
 }
 
 // The internal command `_get name`, which returns a setting of the keyspace.
 void get_setting(Call& call) {
-  call.reply.bulk(CollectionRows(call, MetaRows::kSettings).find(call[1]).value_or(""));
+  call.reply.bulk(CollectionRows(call, MetaRowKind::kSettings).find(call[1]).value_or(""));
 }
 
 constexpr uint32_t kAlways = kFast | kLoading | kStale;

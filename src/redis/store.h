@@ -10,7 +10,7 @@
 //   head                  = collection id varint, element count varint, total size of the rows
 //                           varint, type-specific fields
 //   key of a row          = kRowMark, length of the id u8, collection id big-endian, name
-//   key of a metadata row = kRowMark, 0, keyspace u32 big-endian, MetaRows u8, name
+//   key of a metadata row = kRowMark, 0, keyspace u32 big-endian, MetaRowKind u8, name
 //
 // Rows refer to their collection by its id, so renaming a key only moves the head. The id is the
 // revision at which the first row was written, which makes it unique in the group. Until then, it
@@ -37,8 +37,8 @@ inline constexpr std::array<std::string_view, 6> kTypeNames = {"string", "list",
 }
 
 // The number of a Redis database, as in SELECT. Each keyspace has its own 16 databases.
-using Db = uint8_t;
-inline constexpr Db kDatabases = 16;
+using DbIndex = uint8_t;
+inline constexpr DbIndex kDatabases = 16;
 
 struct CollectionHeader {
   uint64_t id = 0;
@@ -50,7 +50,7 @@ struct CollectionHeader {
 [[nodiscard]] bool parse_head(std::string_view value, CollectionHeader& head);
 void append_head(const CollectionHeader& head, std::string& out);
 
-enum class MetaRows : char {
+enum class MetaRowKind : char {
   kSettings = 'c',
   kFunctions = 'f',
   kScripts = 'l',
@@ -62,7 +62,7 @@ inline constexpr char kRowMark = 4;
 [[nodiscard]] std::string rows_prefix(uint64_t id);
 [[nodiscard]] std::string meta_rows_prefix(uint32_t keyspace);
 
-struct Key {
+struct KeyEntry {
   bool found = false;  // false for an expired key
   Type type = Type::kString;
   std::string_view value = {};  // valid until the next change, or the next key that is looked up
@@ -84,8 +84,8 @@ inline constexpr std::string_view kExpireFieldsCommand = "_hexpired";
 // The latest expiry time of a key: the last second of the year 9999.
 inline constexpr int64_t kExpiryMillisMax = 253'402'300'799'000;
 
-struct Address {
-  Db db;
+struct DbKey {
+  DbIndex db;
   std::string_view key;
 };
 
@@ -93,12 +93,12 @@ class StoreView {
  public:
   virtual ~StoreView() = default;
   // Looks up a key. Unless `with_value` is true, the value of a string may be left out.
-  [[nodiscard]] virtual Key find(Address at, bool with_value) const = 0;
+  [[nodiscard]] virtual KeyEntry find(DbKey at, bool with_value) const = 0;
   [[nodiscard]] virtual const state::Table& table() const = 0;
   // Returns the prefix of the database's keys in table(). Each key is stored under this prefix
   // followed by its name. A scan of the table also finds keys that have expired but are not yet
   // removed.
-  [[nodiscard]] virtual std::string keys_prefix(Db db) const = 0;
+  [[nodiscard]] virtual std::string keys_prefix(DbIndex db) const = 0;
   [[nodiscard]] virtual uint32_t keyspace() const = 0;
   // Returns a counter that grows with each change to a key or a collection element, and with each
   // Pub/Sub message.
@@ -107,7 +107,7 @@ class StoreView {
   [[nodiscard]] virtual bool has_listeners() const = 0;
   // Returns the key's LFU counter, as for OBJECT FREQ, or UINT8_MAX for a missing key. The counter
   // differs between replicas, so it must not influence a write. REQUIRES: an LFU policy is set.
-  [[nodiscard]] virtual uint8_t frequency_of(Address) const { return 0; }
+  [[nodiscard]] virtual uint8_t frequency_of(DbKey) const { return 0; }
 };
 
 // Extends StoreView with write operations. Strings passed to these operations may point into
@@ -116,13 +116,13 @@ class Store : public StoreView {
  public:
   // Creates or replaces a key. If this overwrites a collection with anything but an update of that
   // same collection, its elements are removed. Fails if the value violates a unique index.
-  [[nodiscard]] virtual Status put(Address at, const Key& key) = 0;
+  [[nodiscard]] virtual Status put(DbKey at, const KeyEntry& key) = 0;
   // Deletes a key. REQUIRES: the key exists. A collection's elements are separate records (rows),
   // and `keeps_rows` leaves them in place. The caller, RENAME, must then store the key's value
   // under another key.
-  virtual void remove(Address at, bool keeps_rows) = 0;
+  virtual void remove(DbKey at, bool keeps_rows) = 0;
   // Sets the expiry time of a key. REQUIRES: the key exists, and `expires` is in the future.
-  virtual void expire(Address at, Stamp expires) = 0;
+  virtual void expire(DbKey at, Stamp expires) = 0;
   // Writes a row: a collection element or a metadata record. `place` is its position in table().
   // REQUIRES: the table has not changed since `place` was obtained.
   virtual void put_row(const state::Table::LookupHint& place, std::string_view value) = 0;
@@ -133,7 +133,7 @@ class Store : public StoreView {
   // Keeps a blocking pop from losing elements. `command` is an encoded command that puts the popped
   // elements back. The group runs `command` unless the client's node confirms delivery of the
   // reply.
-  virtual void add_unacked_pop(Db db, std::string_view command) = 0;
+  virtual void add_unacked_pop(DbIndex db, std::string_view command) = 0;
 
   // A command makes its changes between begin() and commit() or undo(). These calls may be nested.
   // The outermost commit() fails if the changes exceed a quota; the caller must then call undo().

@@ -13,13 +13,13 @@ namespace {
 
 struct TtlOption {
   std::string_view word;
-  Ttl::Kind kind;
+  RequestedTtl::Kind kind;
   int64_t unit_millis;
 };
-constexpr TtlOption kTtlOptions[] = {{"ex", Ttl::Kind::kRelative, 1'000},
-                                     {"px", Ttl::Kind::kRelative, 1},
-                                     {"exat", Ttl::Kind::kAbsolute, 1'000},
-                                     {"pxat", Ttl::Kind::kAbsolute, 1}};
+constexpr TtlOption kTtlOptions[] = {{"ex", RequestedTtl::Kind::kRelative, 1'000},
+                                     {"px", RequestedTtl::Kind::kRelative, 1},
+                                     {"exat", RequestedTtl::Kind::kAbsolute, 1'000},
+                                     {"pxat", RequestedTtl::Kind::kAbsolute, 1}};
 
 // Parses the options of a KV.* command. If they have both an invalid number and a syntax error, the
 // syntax error is reported, even if it comes later. SET does the same.
@@ -44,19 +44,19 @@ class KvOptionParser {
  private:
   // A command takes at most one TTL and one condition.
   [[nodiscard]] bool accepts_ttl() const {
-    return (accepted_ & KvOptions::kTtl) != 0 && options_.ttl.kind == Ttl::Kind::kNone;
+    return (accepted_ & KvOptions::kTtl) != 0 && options_.ttl.kind == RequestedTtl::Kind::kNone;
   }
   [[nodiscard]] bool accepts_condition(uint32_t option) const {
-    return (accepted_ & option) != 0 && options_.condition.kind == Condition::Kind::kNone;
+    return (accepted_ & option) != 0 && options_.condition.kind == WriteCondition::Kind::kNone;
   }
 
   bool parse_flag(std::string_view word) {
     if (is_word(word, "nx") && accepts_condition(KvOptions::kIfAbsent)) {
-      options_.condition = {Condition::Kind::kAbsent};
+      options_.condition = {WriteCondition::Kind::kAbsent};
     } else if (is_word(word, "xx") && accepts_condition(KvOptions::kIfMatches)) {
-      options_.condition = {Condition::Kind::kPresent};
+      options_.condition = {WriteCondition::Kind::kPresent};
     } else if (is_word(word, "keepttl") && accepts_ttl()) {
-      options_.ttl = {Ttl::Kind::kKeep};
+      options_.ttl = {RequestedTtl::Kind::kKeep};
     } else if (is_word(word, "get") && (accepted_ & KvOptions::kPrevious) != 0) {
       options_.with_previous = true;
     } else if (is_word(word, "novalue") && (accepted_ & KvOptions::kNoValue) != 0) {
@@ -78,13 +78,13 @@ class KvOptionParser {
       return false;
     }
     if (is_word(word, "ifvalue")) {
-      options_.condition = {.kind = Condition::Kind::kValue, .value = operand};
+      options_.condition = {.kind = WriteCondition::Kind::kValue, .value = operand};
       return true;
     }
     if (is_word(word, "ifversion")) {
-      options_.condition = {Condition::Kind::kVersion};
+      options_.condition = {WriteCondition::Kind::kVersion};
     } else if (is_word(word, "ifrevision")) {
-      options_.condition = {Condition::Kind::kModified};
+      options_.condition = {WriteCondition::Kind::kModified};
     } else {
       return false;
     }
@@ -96,7 +96,7 @@ class KvOptionParser {
 
   void parse_ttl(const TtlOption& option, std::string_view operand) {
     const int64_t millis_max =
-        option.kind == Ttl::Kind::kRelative ? limits::kTtlMillisMax : kExpiryMillisMax;
+        option.kind == RequestedTtl::Kind::kRelative ? limits::kTtlMillisMax : kExpiryMillisMax;
     options_.ttl.kind = option.kind;
     int64_t number = 0;
     if (!state::parse_whole(operand, number)) {
@@ -116,7 +116,7 @@ class KvOptionParser {
 
 }  // namespace
 
-Status Condition::check(const Key& key) const {
+Status WriteCondition::check(const KeyEntry& key) const {
   const auto require = [&key](bool holds, const char* mismatch) {
     if (holds) {
       return Status::success();
@@ -138,7 +138,7 @@ Status Condition::check(const Key& key) const {
   return Status::success();
 }
 
-Stamp Ttl::expiry(Stamp now, Stamp current) const {
+Stamp RequestedTtl::expiry(Stamp now, Stamp current) const {
   switch (kind) {
     case Kind::kNone: break;
     case Kind::kKeep: return current;
@@ -166,12 +166,12 @@ std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvOptions& opti
                           options);
 }
 
-std::string parse_kv_mtouch(Arguments arguments, Ttl& ttl) {
+std::string parse_kv_mtouch(Arguments arguments, RequestedTtl& ttl) {
   if (is_word(arguments[1], "persist")) {
     ttl = {};
     return {};
   }
-  ttl.kind = Ttl::Kind::kRelative;
+  ttl.kind = RequestedTtl::Kind::kRelative;
   if (!read_whole(arguments[1], ttl.millis) || ttl.millis <= 0 ||
       ttl.millis > limits::kTtlMillisMax) {
     return kNotAnInteger;
@@ -191,8 +191,8 @@ std::string check_kv_keys(const KeyUses& uses) {
   return {};
 }
 
-void write_kv_item(std::string_view name, const Key& key, bool with_value, size_t more,
-                   Reply& reply) {
+void write_kv_item(std::string_view name, const KeyEntry& key, bool with_value, size_t more,
+                   ReplyWriter& reply) {
   const bool is_collection = key.type != Type::kString;
   const bool with_type = with_value || is_collection;
   reply.map((name.empty() ? 0 : 1) + (with_type ? 2 : 0) + 4 + more);
@@ -213,7 +213,8 @@ void write_kv_item(std::string_view name, const Key& key, bool with_value, size_
   reply.field("expires", key.expires == Stamp::never() ? -1 : key.expires.millis());
 }
 
-void write_kv_get_reply(const Key& key, bool with_value, int64_t staleness_millis, Reply& reply) {
+void write_kv_get_reply(const KeyEntry& key, bool with_value, int64_t staleness_millis,
+                        ReplyWriter& reply) {
   if (!key.found) {
     return reply.null();
   }

@@ -18,7 +18,7 @@
 namespace quorate::redis {
 
 // A condition on a key before a write. If it does not hold, the write is refused.
-struct Condition {
+struct WriteCondition {
   enum class Kind : uint8_t {
     kNone = 0,
     kAbsent = 1,    // fails with already_exists
@@ -43,12 +43,12 @@ struct Condition {
   [[nodiscard]] uint8_t rights() const { return kind == Kind::kValue ? rights::kRead : 0; }
   // Returns an error if the condition does not hold. To compare values (kValue), the caller must
   // have looked up `key` with its value.
-  [[nodiscard]] Status check(const Key& key) const;
-  bool operator==(const Condition&) const = default;
+  [[nodiscard]] Status check(const KeyEntry& key) const;
+  bool operator==(const WriteCondition&) const = default;
 };
 
 // The expiry that a command requests.
-struct Ttl {
+struct RequestedTtl {
   enum class Kind : uint8_t { kNone, kKeep, kRelative, kAbsolute };
   Kind kind = Kind::kNone;
   int64_t millis = 0;  // from now for kRelative, since 1970 for kAbsolute
@@ -67,8 +67,8 @@ struct KvOptions {
     kPrevious = 1u << 3,   // GET
     kNoValue = 1u << 4,    // NOVALUE
   };
-  Ttl ttl = {};
-  Condition condition = {};
+  RequestedTtl ttl = {};
+  WriteCondition condition = {};
   bool with_previous = false;
   bool with_value = true;
 };
@@ -82,16 +82,17 @@ struct KvOptions {
 // KV.MPUT count key value [key value ...] [options]: `pairs` receives the keys and values.
 [[nodiscard]] std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvOptions& options);
 // KV.MTOUCH milliseconds|PERSIST key [key ...]
-[[nodiscard]] std::string parse_kv_mtouch(Arguments arguments, Ttl& ttl);
+[[nodiscard]] std::string parse_kv_mtouch(Arguments arguments, RequestedTtl& ttl);
 // Checks the number of keys of a KV.* command, and their names.
 [[nodiscard]] std::string check_kv_keys(const KeyUses& uses);
 
 // Writes a key's value, version, revisions and expiry as a map. The field "key" is left out if
 // `name` is empty. The map's size includes `more` additional pairs, which the caller must append.
-void write_kv_item(std::string_view name, const Key& key, bool with_value, size_t more,
-                   Reply& reply);
+void write_kv_item(std::string_view name, const KeyEntry& key, bool with_value, size_t more,
+                   ReplyWriter& reply);
 // Writes the reply of KV.GET, which is null for a missing key. `staleness_millis` says how far the
 // replica may be behind the leader, or is -1 if that is unknown.
-void write_kv_get_reply(const Key& key, bool with_value, int64_t staleness_millis, Reply& reply);
+void write_kv_get_reply(const KeyEntry& key, bool with_value, int64_t staleness_millis,
+                        ReplyWriter& reply);
 
 }  // namespace quorate::redis

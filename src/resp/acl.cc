@@ -17,11 +17,11 @@ using OnUsers = UniqueFunction<void(const Users&)>;
 
 constexpr uint32_t kUsersAtOnce = 100;
 
-void run_acl_whoami(Client& client, Arguments, Reply& reply) {
+void run_acl_whoami(Client& client, Arguments, ReplyWriter& reply) {
   reply.bulk(client.caller() == nullptr ? "default" : client.caller()->name());
 }
 
-void run_acl_cat(Client& client, Arguments arguments, Reply& reply) {
+void run_acl_cat(Client& client, Arguments arguments, ReplyWriter& reply) {
   constexpr std::string_view kCategories[] = {
       "keyspace", "read",   "write",       "set",        "sortedset", "list",     "hash",
       "string",   "bitmap", "hyperloglog", "geo",        "stream",    "pubsub",   "admin",
@@ -41,7 +41,7 @@ void run_acl_cat(Client& client, Arguments arguments, Reply& reply) {
 }
 
 // ACL GENPASS takes its random bytes from the kernel, because Backend::random() is predictable.
-void run_acl_genpass(Client&, Arguments arguments, Reply& reply) {
+void run_acl_genpass(Client&, Arguments arguments, ReplyWriter& reply) {
   constexpr size_t kEntropyBytesMax = 256;  // for one call of getentropy()
   int64_t bits = 256;
   if (arguments.size() > 3 || (arguments.size() == 3 && !parse_integer(arguments[2], bits)) ||
@@ -145,7 +145,7 @@ template <bool kWithRules>
 void start_acl_list(Client& client, Arguments, ReplyTicket ticket) {
   const ReplyTarget target = place_of(client, ticket);
   read_users(target, [target](const Users& users) {
-    target.finish([&](Reply& reply) {
+    target.finish([&](ReplyWriter& reply) {
       reply.array(users.size());
       for (const meta::Principal& user : users) {
         const AclRules rules = rules_in(user, target.client().scope().keyspace_name());
@@ -167,7 +167,7 @@ void start_acl_list(Client& client, Arguments, ReplyTicket ticket) {
 void start_acl_getuser(Client& client, Arguments arguments, ReplyTicket ticket) {
   const ReplyTarget target = place_of(client, ticket);
   read_users(target, [target, name = std::string(arguments[2])](const Users& users) {
-    target.finish([&](Reply& reply) {
+    target.finish([&](ReplyWriter& reply) {
       const meta::Principal* const user = find_user(users, name);
       if (user == nullptr) {
         return reply.null();
@@ -308,14 +308,14 @@ void start_acl_setuser(Client& client, Arguments arguments, ReplyTicket ticket) 
                                            return target.fail(status);
                                          }
                                          target.client().audit("acl|setuser " + name, "done");
-                                         target.finish([](Reply& reply) { reply.ok(); });
+                                         target.finish([](ReplyWriter& reply) { reply.ok(); });
                                        });
   });
 }
 
 void delete_users(const ReplyTarget& target, std::vector<std::string> names, int64_t deleted) {
   if (names.empty()) {
-    return target.finish([deleted](Reply& reply) { reply.integer(deleted); });
+    return target.finish([deleted](ReplyWriter& reply) { reply.integer(deleted); });
   }
   const meta::DeletePrincipal command{meta::PrincipalKind::kUser, names.back()};
   target.client().context().meta.apply(
@@ -336,7 +336,7 @@ void start_acl_deluser(Client& client, Arguments arguments, ReplyTicket ticket) 
   // Without access control, there is no user but "default".
   if (client.context().gate == nullptr &&
       std::ranges::count(arguments, std::string_view("default")) == 0) {
-    target.finish([](Reply& reply) { reply.integer(0); });
+    target.finish([](ReplyWriter& reply) { reply.integer(0); });
   } else if (admit_user_change(target)) {
     delete_users(target, {arguments.begin() + 2, arguments.end()}, 0);
   }

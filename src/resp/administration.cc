@@ -11,14 +11,14 @@
 namespace quorate::resp {
 namespace {
 
-void run_time(Client& client, Arguments, Reply& reply) {
+void run_time(Client& client, Arguments, ReplyWriter& reply) {
   const int64_t micros = client.context().clock.wall().micros();
   reply.array(2);
   reply.bulk(std::to_string(micros / 1'000'000));
   reply.bulk(std::to_string(micros % 1'000'000));
 }
 
-void run_role(Client& client, Arguments, Reply& reply) {
+void run_role(Client& client, Arguments, ReplyWriter& reply) {
   if (client.context().has_majority(client.keyspace())) {
     reply.array(3);
     reply.bulk("master");
@@ -35,7 +35,7 @@ void run_role(Client& client, Arguments, Reply& reply) {
 
 // Only REPLICAOF NO ONE is supported, and it changes nothing. It succeeds if this node can reach a
 // majority, because such a node already presents itself as a Redis master.
-void run_replicaof(Client& client, Arguments arguments, Reply& reply) {
+void run_replicaof(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (!is_word(arguments[1], "no") || !is_word(arguments[2], "one")) {
     reply.error("ERR a node cannot be a replica of Redis; use quorate kv import --follow");
   } else if (!client.context().has_majority(client.keyspace())) {
@@ -45,7 +45,7 @@ void run_replicaof(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-void run_debug(Client&, Arguments, Reply& reply) {
+void run_debug(Client&, Arguments, ReplyWriter& reply) {
   reply.error("ERR DEBUG is not supported, because it could stop a node of the cluster");
 }
 
@@ -53,7 +53,7 @@ void run_debug(Client&, Arguments, Reply& reply) {
 // leader. If the Raft groups differ in size, the smallest group counts.
 int64_t followers_with_writes(Client& client) {
   size_t least = SIZE_MAX;
-  for (const SlotsView& slots : client.context().topology.view().slots) {
+  for (const SlotRangeView& slots : client.context().topology.view().slots) {
     least = std::min(least, (slots.others.size() + 1) / 2);
   }
   if (least == SIZE_MAX) {
@@ -71,7 +71,7 @@ std::string_view wait_timeout_error(std::string_view word) {
 }
 
 // Every acknowledged write is already on the disks of a majority, so WAIT returns at once.
-void run_wait(Client& client, Arguments arguments, Reply& reply) {
+void run_wait(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (int64_t wanted = 0; !parse_integer(arguments[1], wanted)) {
     reply.error(kNotAnInteger);
   } else if (const std::string_view error = wait_timeout_error(arguments[2]); !error.empty()) {
@@ -83,7 +83,7 @@ void run_wait(Client& client, Arguments arguments, Reply& reply) {
 
 // WAITAOF returns at once, because a majority has already synced every acknowledged write. The two
 // numbers in its reply (local and replicas) add up to that majority.
-void run_waitaof(Client& client, Arguments arguments, Reply& reply) {
+void run_waitaof(Client& client, Arguments arguments, ReplyWriter& reply) {
   int64_t local = 0;
   int64_t followers = 0;
   if (!parse_integer(arguments[1], local)) {
@@ -116,7 +116,7 @@ enum class SettingKind : uint8_t {
   kKeyspace,
 };
 
-struct Setting {
+struct ConfigParameter {
   std::string_view name;
   SettingKind kind;
   std::string_view first = {};                 // the default
@@ -127,18 +127,18 @@ struct Setting {
   int64_t max = INT64_MAX;
 };
 
-constexpr Setting ignored(std::string_view name, std::string_view first,
-                          std::string_view old_name = {}) {
+constexpr ConfigParameter ignored(std::string_view name, std::string_view first,
+                                  std::string_view old_name = {}) {
   return {name, SettingKind::kIgnored, first, nullptr, old_name};
 }
 
-constexpr Setting fixed(std::string_view name, std::string (*value)(Client& it)) {
+constexpr ConfigParameter fixed(std::string_view name, std::string (*value)(Client& it)) {
   return {name, SettingKind::kFixed, {}, value};
 }
 
 constexpr Duration kNeverSlow = Duration::nanos(INT64_MAX);
 
-constexpr Setting kSettings[] = {
+constexpr ConfigParameter kSettings[] = {
     {"appendfsync", SettingKind::kFixed, "always"},
     {"appendonly", SettingKind::kFixed, "yes"},
     fixed("cluster-enabled",
@@ -198,14 +198,14 @@ constexpr Setting kSettings[] = {
     ignored("zset-max-listpack-value", "64", "zset-max-ziplist-value"),
 };
 
-const Setting* find_setting(std::string_view name) {
-  const auto* const found = std::ranges::find_if(kSettings, [name](const Setting& each) {
+const ConfigParameter* find_setting(std::string_view name) {
+  const auto* const found = std::ranges::find_if(kSettings, [name](const ConfigParameter& each) {
     return is_word(name, each.name) || (!name.empty() && is_word(name, each.old_name));
   });
   return found == std::end(kSettings) ? nullptr : found;
 }
 
-std::string value_here(Client& client, const Setting& setting) {
+std::string value_here(Client& client, const ConfigParameter& setting) {
   const auto& changed = client.context().ignored_settings;
   if (setting.value != nullptr) {
     return setting.value(client);
@@ -240,7 +240,7 @@ std::string set_failure(std::string_view name, std::string_view why) {
 // One setting in a CONFIG GET or CONFIG SET, with its value. Settings that are stored in Raft
 // groups (kKeyspace) are read or written one after the other, with one request each.
 struct SettingValue {
-  const Setting* setting;
+  const ConfigParameter* setting;
   std::string_view name;
   std::string value;
 };
@@ -256,7 +256,7 @@ size_t next_of_keyspace(const Listing& all, size_t at) {
 void get_settings(const ReplyTarget& target, Listing all, size_t from) {
   const size_t at = next_of_keyspace(all, from);
   if (at == all.size()) {
-    return target.finish([&all](Reply& reply) {
+    return target.finish([&all](ReplyWriter& reply) {
       reply.map(all.size());
       std::ranges::for_each(all,
                             [&](const SettingValue& each) { reply.field(each.name, each.value); });
@@ -276,16 +276,17 @@ void set_settings(const ReplyTarget& target, const Listing& all, size_t from) {
   if (const size_t at = next_of_keyspace(all, from); at < all.size()) {
     const std::string_view words[] = {"_set", all[at].name, all[at].value};
     Client& client = target.client();
-    return client.run_in(client.context().kv.groups_of(client.keyspace(), {}), words,
-                         [target, all, at](const Status& status, std::string_view bytes) {
-                           if (!status.ok()) {
-                             target.fail(status);
-                           } else if (bytes.starts_with('-')) {
-                             target.finish([bytes](Reply& reply) { reply.out().append(bytes); });
-                           } else {
-                             set_settings(target, all, at + 1);
-                           }
-                         });
+    return client.run_in(
+        client.context().kv.groups_of(client.keyspace(), {}), words,
+        [target, all, at](const Status& status, std::string_view bytes) {
+          if (!status.ok()) {
+            target.fail(status);
+          } else if (bytes.starts_with('-')) {
+            target.finish([bytes](ReplyWriter& reply) { reply.out().append(bytes); });
+          } else {
+            set_settings(target, all, at + 1);
+          }
+        });
   }
   Context& context = target.client().context();
   for (const SettingValue& each : all) {
@@ -296,7 +297,7 @@ void set_settings(const ReplyTarget& target, const Listing& all, size_t from) {
       each.setting->set(context, number);
     }
   }
-  target.finish([](Reply& reply) { reply.ok(); });
+  target.finish([](ReplyWriter& reply) { reply.ok(); });
 }
 
 // Changes the memory limit before the other settings. If the node refuses the limit, the CONFIG SET
@@ -304,7 +305,7 @@ void set_settings(const ReplyTarget& target, const Listing& all, size_t from) {
 void set_memory_and_settings(const ReplyTarget& target, const Listing& all) {
   const auto memory = std::ranges::find_if(
       all, [](const SettingValue& each) { return each.setting->kind == SettingKind::kMemory; });
-  const SetMemoryLimit& set_limit = target.client().context().set_memory_limit;
+  const SetMemoryLimitCallback& set_limit = target.client().context().set_memory_limit;
   if (memory == all.end() || !set_limit) {
     return set_settings(target, all, 0);
   }
@@ -320,7 +321,8 @@ void set_memory_and_settings(const ReplyTarget& target, const Listing& all) {
 }
 
 // Returns the reason why the setting cannot have this value, or an empty string if it can.
-std::string_view value_error(Client& client, const Setting& setting, std::string_view value) {
+std::string_view value_error(Client& client, const ConfigParameter& setting,
+                             std::string_view value) {
   int64_t number = 0;
   const bool is_memory = setting.kind == SettingKind::kMemory;
   if (setting.kind == SettingKind::kFixed || (is_memory && !client.context().set_memory_limit)) {
@@ -364,7 +366,7 @@ void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
     patterns.push_back(std::move(*glob));
   }
   Listing found;
-  for (const Setting& setting : kSettings) {
+  for (const ConfigParameter& setting : kSettings) {
     for (const std::string_view name : {setting.name, setting.old_name}) {
       const auto matches = [name](const Glob& pattern) { return pattern.matches(name); };
       if (!name.empty() && std::ranges::any_of(patterns, matches)) {
@@ -385,7 +387,7 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
   Listing all;
   for (size_t at = 2; at < arguments.size(); at += 2) {
-    const Setting* const setting = find_setting(arguments[at]);
+    const ConfigParameter* const setting = find_setting(arguments[at]);
     const std::string name(arguments[at].substr(0, 128));
     if (setting == nullptr) {
       return target.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + name +
@@ -408,7 +410,7 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
   set_memory_and_settings(target, all);
 }
 
-void run_config_resetstat(Client& client, Arguments, Reply& reply) {
+void run_config_resetstat(Client& client, Arguments, ReplyWriter& reply) {
   Context& context = client.context();
   context.commands = context.errors = context.reads_here = 0;
   context.lookups = {};
@@ -422,17 +424,17 @@ void run_config_resetstat(Client& client, Arguments, Reply& reply) {
   reply.ok();
 }
 
-void run_config_rewrite(Client&, Arguments, Reply& reply) {
+void run_config_rewrite(Client&, Arguments, ReplyWriter& reply) {
   reply.error("ERR CONFIG REWRITE is not supported: a node never writes its config file");
 }
 
 // ---- features that we do not have, but that monitoring tools query ------------------------------
 
-void run_nothing(Client&, Arguments, Reply& reply) { reply.array(0); }
-void run_zero(Client&, Arguments, Reply& reply) { reply.integer(0); }
+void run_nothing(Client&, Arguments, ReplyWriter& reply) { reply.array(0); }
+void run_zero(Client&, Arguments, ReplyWriter& reply) { reply.integer(0); }
 
 // Every acknowledged write is on disk, so the time of the last save is now.
-void run_lastsave(Client& client, Arguments, Reply& reply) {
+void run_lastsave(Client& client, Arguments, ReplyWriter& reply) {
   reply.integer(client.context().clock.wall().millis() / 1'000);
 }
 

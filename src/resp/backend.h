@@ -62,8 +62,8 @@ struct Backend {
   // encoded commands (redis::append_command), of which the group has run the first `count`.
   Duration slow_after = Duration::millis(10);
   std::function<void(Connection&, Duration, std::string_view commands, size_t count)> on_slow = {};
-  // Called when a request has failed for a temporary cause; see node::Requests::note_timeout(). May
-  // be empty.
+  // Called when a request has failed for a temporary cause; see
+  // node::RequestDispatcher::note_timeout(). May be empty.
   using OnTimeout = std::function<void(GroupId group, Instant begun, const Caller* caller,
                                        bool may_be_self_inflicted)>;
   OnTimeout on_timeout = {};
@@ -71,7 +71,7 @@ struct Backend {
   // the connection's own changes. May be empty.
   std::function<void(uint64_t connection, const WrittenRevisions& write)> on_written = {};
   // Called with the commands that the scripts of a request have called. May be empty.
-  std::function<void(const redis::ScriptCalls& calls)> on_script_calls = {};
+  std::function<void(const redis::ScriptCallCount& calls)> on_script_calls = {};
   Instant created_at = clock.now();
   uint64_t random_state = 0;
   redis::LookupCounters lookups = {};  // keyspace_hits and keyspace_misses of INFO

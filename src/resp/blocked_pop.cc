@@ -138,18 +138,18 @@ void BlockedPop::send(AttemptKind attempt) {
        .writes = attempt == AttemptKind::kWrite && (command_.flags & redis::kWrite) != 0,
        .done = [self = shared_from_this()](
                    const Status& status,
-                   const kv::BatchResult& ran) { self->on_answer(status, ran); },
+                   const kv::RedisBatchResult& ran) { self->on_answer(status, ran); },
        .run = {.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = pop_id_},
        .is_probe = attempt == AttemptKind::kProbe});
 }
 
-void BlockedPop::on_answer(const Status& status, const kv::BatchResult& ran) {
+void BlockedPop::on_answer(const Status& status, const kv::RedisBatchResult& ran) {
   ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying,
          "a command must not end or wait while its attempt is in flight");
-  if (status.ok() && ran.end == kv::BatchResult::Outcome::kWrites) {
+  if (status.ok() && ran.end == kv::RedisBatchResult::Outcome::kWrites) {
     return pop_after_earlier_commands(ran.revision);
   }
-  const bool found_nothing = status.ok() && ran.end == kv::BatchResult::Outcome::kBlocked;
+  const bool found_nothing = status.ok() && ran.end == kv::RedisBatchResult::Outcome::kBlocked;
   deps_.history.last_was_immediate = state_ == State::kFirstAttempt && !found_nothing;
   if (found_nothing) {
     return wait(ran);
@@ -182,7 +182,7 @@ void BlockedPop::on_answer(const Status& status, const kv::BatchResult& ran) {
   }
 }
 
-void BlockedPop::wait(const kv::BatchResult& ran) {
+void BlockedPop::wait(const kv::RedisBatchResult& ran) {
   if (std::exchange(state_, State::kWaiting) == State::kFirstAttempt) {
     timeout_reply_ = ran.replies;
     begin_timeout(ran.timeout_millis);
@@ -372,7 +372,7 @@ void WaitQueues::on_gap(GroupId group) {
 
 // ---- UnackedPops --------------------------------------------------------------------------------
 
-std::string PopHistory::next_id() {
+std::string ConnectionPopState::next_id() {
   std::string id;
   Writer writer(id);
   writer.u64(client + series);
@@ -394,7 +394,7 @@ bool UnackedPops::Pop::must_go_back(Instant now) const {
 // Records a pop that this node must acknowledge later, or the Raft group will put its element back.
 // The record replaces that of the connection's previous pop in the same group and series of pop ids
 // (see BlockedPop::start()), because the new pop has implicitly acknowledged that one.
-void UnackedPops::add(Connection& connection, PopHistory& history, GroupId group,
+void UnackedPops::add(Connection& connection, ConnectionPopState& history, GroupId group,
                       std::string pop_id) {
   ASSERT(has_timer_ || pops_.empty(), "invariant 3: each pop must be acknowledged or put back");
   history.last_reply_end = connection.output_end();
@@ -406,7 +406,7 @@ void UnackedPops::add(Connection& connection, PopHistory& history, GroupId group
   }
 }
 
-void UnackedPops::on_closed(const PopHistory& history) {
+void UnackedPops::on_closed(const ConnectionPopState& history) {
   for (auto at = pops_.lower_bound({history.client, 0, GroupId()});
        at != pops_.end() && std::get<0>(at->first) == history.client;) {
     const auto pop = pops_.extract(at++);

@@ -47,7 +47,7 @@ namespace quorate::resp {
 class BlockedPop;
 
 // The state that a connection keeps from one blocking pop to the next.
-struct PopHistory {
+struct ConnectionPopState {
   // Returns the id of a new pop (kv::RedisBatch::pop_id). This node must acknowledge each pop once
   // the client has the reply, or the element is put back. When the Raft group applies a pop, it
   // treats the previous pop with the same `client` and `series` as acknowledged. So a worker that
@@ -73,12 +73,12 @@ class UnackedPops {
   // Starts to track a pop whose reply has just been written. Later the pop is acknowledged if the
   // reply has reached the client, and otherwise its elements are put back. REQUIRES: that reply is
   // the last one in the connection's output.
-  void add(Connection& connection, PopHistory& history, GroupId group, std::string pop_id);
+  void add(Connection& connection, ConnectionPopState& history, GroupId group, std::string pop_id);
   // Tells the group to put the elements of this pop back, because the client has disconnected.
   void put_back(GroupId group, const std::string& pop_id) { send_release(group, {pop_id}, true); }
   // Handles the unacknowledged pops of a closed connection. A pop is acknowledged if its reply is
   // known to have arrived. Otherwise its elements are put back.
-  void on_closed(const PopHistory& history);
+  void on_closed(const ConnectionPopState& history);
 
  private:
   struct Pop {
@@ -160,9 +160,9 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
     WaitQueues& queues;
     UnackedPops& unacked;
     Connection& connection;
-    ClientScope& scope;
+    LoginState& scope;
     Pipeline& pipeline;
-    PopHistory& history;
+    ConnectionPopState& history;
   };
   // Called when the command ends. It must write the reply, or report the failure, before it
   // returns, because the reply's position in the output is recorded right afterwards. That position
@@ -199,14 +199,18 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   // request is remembered until that attempt has been answered.
   enum class StopRequest : uint8_t { kNone, kUnblocked, kAbandoned };
 
-  enum class AttemptKind : uint8_t { kQuery, kWrite, kProbe };  // for kProbe, see Batch::is_probe
+  enum class AttemptKind : uint8_t {
+    kQuery,
+    kWrite,
+    kProbe
+  };  // for kProbe, see CommandBatch::is_probe
 
   [[nodiscard]] bool is_behind_waiting_command() const;
   void send(AttemptKind attempt);
   void pop_after_earlier_commands(Revision revision);
-  void on_answer(const Status& status, const kv::BatchResult& ran);
+  void on_answer(const Status& status, const kv::RedisBatchResult& ran);
   void begin_timeout(uint64_t millis);
-  void wait(const kv::BatchResult& ran);
+  void wait(const kv::RedisBatchResult& ran);
   void end_if_waiting();
   void end(const Status& status, std::string_view reply);
 

@@ -22,7 +22,7 @@ class BlockedPopTest : public ::testing::Test {
         *redis::find_command("blpop"), [this] { ++times_blocked_; },
         [this, ticket = connection_.begin(nullptr)](const Status& status, std::string_view reply) {
           reply_ = status.ok() ? reply : status.message();
-          connection_.finish(ticket, [&](Reply& out) { out.out().append(reply); });
+          connection_.finish(ticket, [&](ReplyWriter& out) { out.out().append(reply); });
         });
     pop->start(words, {{"q", redis::kReadWrite}}, slot_of("q"));
     return pop;
@@ -38,7 +38,7 @@ class BlockedPopTest : public ::testing::Test {
   Connection& connection_ = client_.connection();
   Pipeline pipeline_{rig_.context(), connection_, client_.scope(),
                      groups_.group_of_slot(slot_of("q"))};
-  PopHistory history_;
+  ConnectionPopState history_;
   std::string reply_;
   int times_blocked_ = 0;
 };

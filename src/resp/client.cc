@@ -30,7 +30,7 @@ constexpr char kCannotBlock[] =
 
 // Runs a handler that replies at once, and times it for SLOWLOG, because some handlers are slow,
 // such as COMMAND DOCS. Fast commands, logins and administrative commands are not timed.
-void run_timed(Client& client, const CommandSpec& row, Arguments arguments, Reply& reply) {
+void run_timed(Client& client, const CommandSpec& row, Arguments arguments, ReplyWriter& reply) {
   if ((row.flags & (kFast | kNoAuth | kAdmin)) != 0) {
     return row.action.run(client, arguments, reply);
   }
@@ -103,7 +103,7 @@ Session::AcceptResult Client::take_command(Arguments arguments) {
     return AcceptResult::kYes;
   }
   // Do not count a prefix such as ONCE in the statistics. Only the command after it is counted.
-  if (row.action.routing == Routing::kPrefix) {
+  if (row.action.routing == ExecutionKind::kPrefix) {
     return dispatch(*entry, arguments);
   }
   context_.table.measure(*entry);
@@ -149,13 +149,14 @@ void Client::on_error(std::string_view command, std::string_view text) {
 }
 
 Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arguments) {
-  const Dispatch& action = entry.row->action;
-  const Routing routing = action.routing;
+  const DispatchSpec& action = entry.row->action;
+  const ExecutionKind routing = action.routing;
   // A kPrefix or kConcurrent handler decides itself whether to wait for the commands in flight.
-  if (routing == Routing::kPrefix || routing == Routing::kConcurrent) {
+  if (routing == ExecutionKind::kPrefix || routing == ExecutionKind::kConcurrent) {
     return action.pipelined(*this, arguments);
   }
-  const bool is_pipelined = routing == Routing::kLocalRead || routing == Routing::kPipeline;
+  const bool is_pipelined =
+      routing == ExecutionKind::kLocalRead || routing == ExecutionKind::kPipeline;
   if (!may_begin(is_pipelined ? Ordering::kPipelined : Ordering::kExclusive)) {
     return AcceptResult::kLater;
   }
@@ -164,18 +165,21 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
     return AcceptResult::kYes;
   }
   switch (routing) {
-    case Routing::kLocalRead:
+    case ExecutionKind::kLocalRead:
       if (read_locally(entry, arguments, route.group)) {
         break;
       }
       [[fallthrough]];
-    case Routing::kPipeline: return send(entry, arguments, route);
-    case Routing::kImmediate:
-      connection_.reply_in_order(
-          &entry.stats, [&](Reply& reply) { run_timed(*this, *entry.row, arguments, reply); });
+    case ExecutionKind::kPipeline: return send(entry, arguments, route);
+    case ExecutionKind::kImmediate:
+      connection_.reply_in_order(&entry.stats, [&](ReplyWriter& reply) {
+        run_timed(*this, *entry.row, arguments, reply);
+      });
       break;
-    case Routing::kExclusive: action.start(*this, arguments, begin(Ordering::kExclusive)); break;
-    case Routing::kBlocking:
+    case ExecutionKind::kExclusive:
+      action.start(*this, arguments, begin(Ordering::kExclusive));
+      break;
+    case ExecutionKind::kBlocking:
       if (!context_.wait_queues.has_room(uses_.size())) {
         refuse("BUSY clients are blocked on too many keys on this node; name at most 64 keys");
       } else if (options_.are_default()) {
@@ -184,14 +188,14 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
         send_alone(entry, arguments, route);
       }
       break;
-    case Routing::kEveryGroup:
+    case ExecutionKind::kEveryGroup:
       run_in(context_.kv.groups_of(keyspace(), {}), arguments,
              reply_to(begin(Ordering::kExclusive)));
       break;
-    case Routing::kStopScript: stop_scripts(begin(Ordering::kExclusive)); break;
-    case Routing::kContainer:
-    case Routing::kPrefix:
-    case Routing::kConcurrent:
+    case ExecutionKind::kStopScript: stop_scripts(begin(Ordering::kExclusive)); break;
+    case ExecutionKind::kContainer:
+    case ExecutionKind::kPrefix:
+    case ExecutionKind::kConcurrent:
       ASSERT(false, "this kind of command must be resolved before routing");
   }
   return AcceptResult::kYes;
@@ -226,8 +230,9 @@ CommandTable::Entry* Client::find(Arguments arguments, std::string& error) {
 bool Client::must_wait_for_rights() {
   scope_.recheck();
   if (scope_.is_checking() && connection_.in_flight() == 0) {
-    scope_.when_current(
-        [this, ticket = connection_.begin(nullptr)] { connection_.finish(ticket, [](Reply&) {}); });
+    scope_.when_current([this, ticket = connection_.begin(nullptr)] {
+      connection_.finish(ticket, [](ReplyWriter&) {});
+    });
   }
   return scope_.is_checking();
 }
@@ -294,9 +299,9 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
   // Limit the number of arguments, so that a handler cannot block the event loop for long. Commands
   // that run in the state machine are exempt, because the state machine limits their work. A prefix
   // such as ONCE is exempt, because the command after it is checked separately.
-  const Routing routing = row.action.routing;
-  const bool runs_on_loop =
-      routing == Routing::kBlocking || (!row.action.is_in_machine() && routing != Routing::kPrefix);
+  const ExecutionKind routing = row.action.routing;
+  const bool runs_on_loop = routing == ExecutionKind::kBlocking ||
+                            (!row.action.is_in_machine() && routing != ExecutionKind::kPrefix);
   if (arguments.size() > kHandlerArgumentsMax && runs_on_loop &&
       (row.flags & kManyArguments) == 0) {
     return "TOOLARGE '" + entry.name + "' accepts at most " + std::to_string(kHandlerArgumentsMax) +
@@ -307,7 +312,7 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
 
 Session::AcceptResult Client::refuse(std::string_view error) {
   transaction_.abort();
-  connection_.reply_in_order(nullptr, [error](Reply& reply) { reply.error(error); });
+  connection_.reply_in_order(nullptr, [error](ReplyWriter& reply) { reply.error(error); });
   return AcceptResult::kYes;
 }
 
@@ -340,7 +345,7 @@ void Client::queue(CommandTable::Entry& entry, Arguments arguments) {
     refuse(error);
     return;
   }
-  connection_.reply_in_order(nullptr, [](Reply& reply) { reply.simple("QUEUED"); });
+  connection_.reply_in_order(nullptr, [](ReplyWriter& reply) { reply.simple("QUEUED"); });
 }
 
 // ---- tickets for concurrent handlers ------------------------------------------------------------
@@ -471,7 +476,7 @@ Pipeline& Client::pipeline_of(GroupId group) {
   return *pipelines_.emplace_back(std::make_unique<Pipeline>(context_, connection_, scope_, group));
 }
 
-// ---- data commands: one function for each Routing -----------------------------------------------
+// ---- data commands: one function for each ExecutionKind -----------------------------------------
 
 // Serves a read directly from this node's replica. Returns false if the caller must send the
 // command to the Raft group, which happens in these cases:
@@ -485,7 +490,7 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
       (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
     return false;
   }
-  const state::LocalRead here =
+  const state::LocalReadView here =
       context_.kv.proposer().read_here(group, state::ServiceId::kKv, options_.mode);
   const kv::State* const state = state::typed<kv::State>(here.machine);
   if (state == nullptr) {
@@ -502,7 +507,7 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
   std::string buffer;
   std::string& out = is_next ? connection_.reply().out() : buffer;
   const size_t begin = out.size();
-  Reply reply(out, connection_.protocol(), limits::kRedisReplyBytesMax);
+  ReplyWriter reply(out, connection_.protocol(), limits::kRedisReplyBytesMax);
   const redis::Outcome outcome = state->read(run, arguments, here.now, reply, context_.lookups);
   if (std::exchange(context_.last_read_at, context_.clock.now()) == Instant()) {
     context_.first_read_at = context_.last_read_at;
@@ -520,7 +525,7 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
   ++context_.reads_here;
   if (!is_next) {
     connection_.finish(connection_.begin(&entry.stats),
-                       [&](Reply& place) { place.out().append(buffer); });
+                       [&](ReplyWriter& place) { place.out().append(buffer); });
     return true;
   }
   connection_.report_if_error(&entry.stats, out, begin);
@@ -569,18 +574,18 @@ void Client::send_alone(const CommandTable::Entry& entry, Arguments arguments, R
   // The group recognizes the retry of a ONCE command only if both requests have identical bytes.
   std::vector<std::string_view> words(arguments.begin(), arguments.end());
   words.front() = entry.parent == nullptr ? entry.row->name : entry.parent->name;
-  Batch batch{.slot = route.slot};
+  CommandBatch batch{.slot = route.slot};
   batch.add(*entry.command, words);
   // A blocking command waits by retrying, but after a prefix such as ONCE it gets only one attempt.
   // If that attempt finds no data, the client gets an error. The usual timeout reply would be
   // misleading, since the command has not waited.
-  if (entry.row->action.routing == Routing::kBlocking) {
+  if (entry.row->action.routing == ExecutionKind::kBlocking) {
     batch.run.kind = kv::RedisBatch::Kind::kBlocking;
   }
   start(route.group, std::move(batch),
         [done = reply_to(begin(Ordering::kExclusive))](const Status& status,
-                                                       const kv::BatchResult& ran) mutable {
-          if (ran.end == kv::BatchResult::Outcome::kBlocked) {
+                                                       const kv::RedisBatchResult& ran) mutable {
+          if (ran.end == kv::RedisBatchResult::Outcome::kBlocked) {
             done(status, "-" + std::string(kCannotBlock) + "\r\n");
           } else {
             done(status, ran.replies);
@@ -601,7 +606,8 @@ void Client::block(const redis::Command& command, Arguments arguments, Route rou
   const auto done = [this, ticket = begin(Ordering::kExclusive)](const Status& status,
                                                                  std::string_view bytes) {
     blocked_.reset();
-    finish(ticket, status, OnUnanswered::kClose, [&](Reply& reply) { reply.out().append(bytes); });
+    finish(ticket, status, NoResponsePolicy::kClose,
+           [&](ReplyWriter& reply) { reply.out().append(bytes); });
   };
   const auto pop = std::make_shared<BlockedPop>(deps, command, on_blocked, done);
   blocked_ = pop;
@@ -623,22 +629,23 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
   };
   const auto fan_out = std::make_shared<FanOut>(FanOut{groups.size(), std::move(done)});
   for (const GroupId group : groups) {
-    Batch batch;
+    CommandBatch batch;
     batch.add(*command, words);
-    start(group, std::move(batch), [fan_out](const Status& status, const kv::BatchResult& ran) {
-      // The client gets one error for all groups. Once a group's outcome is unknown, keep that
-      // error: a definite failure would suggest that the command had no effect.
-      if (!status.ok() && !is_unanswered(fan_out->failure)) {
-        fan_out->failure = status;
-      }
-      if (!fan_out->reply.starts_with('-')) {
-        fan_out->reply = ran.replies;
-      }
-      ASSERT(fan_out->groups_left > 0);
-      if (--fan_out->groups_left == 0) {
-        fan_out->done(fan_out->failure, fan_out->reply);
-      }
-    });
+    start(group, std::move(batch),
+          [fan_out](const Status& status, const kv::RedisBatchResult& ran) {
+            // The client gets one error for all groups. Once a group's outcome is unknown, keep
+            // that error: a definite failure would suggest that the command had no effect.
+            if (!status.ok() && !is_unanswered(fan_out->failure)) {
+              fan_out->failure = status;
+            }
+            if (!fan_out->reply.starts_with('-')) {
+              fan_out->reply = ran.replies;
+            }
+            ASSERT(fan_out->groups_left > 0);
+            if (--fan_out->groups_left == 0) {
+              fan_out->done(fan_out->failure, fan_out->reply);
+            }
+          });
   }
 }
 
@@ -649,7 +656,7 @@ void Client::stop_scripts(ReplyTicket ticket) {
   constexpr Caller::AccessScope kAnyKeyspace{static_cast<uint8_t>(state::ServiceId::kKv),
                                              UINT64_MAX};
   if (caller() != nullptr && !caller()->may(rights::kWrite, kAnyKeyspace, "")) {
-    return connection_.finish(ticket, [](Reply& reply) {
+    return connection_.finish(ticket, [](ReplyWriter& reply) {
       reply.error("NOPERM stopping a script requires the right to write all keys of all keyspaces");
     });
   }
@@ -664,10 +671,10 @@ void Client::stop_scripts(ReplyTicket ticket) {
     if (!status.ok()) {
       *failure = status;
     } else if (state::code_of(answer) == Code::kOk) {
-      connection->finish(ticket, [](Reply& reply) { reply.ok(); });
+      connection->finish(ticket, [](ReplyWriter& reply) { reply.ok(); });
     }
     if (--*groups_left == 0) {
-      connection->finish(ticket, [&failure](Reply& reply) {
+      connection->finish(ticket, [&failure](ReplyWriter& reply) {
         if (failure->ok()) {
           reply.error("NOTBUSY No scripts in execution right now.");
         } else {
@@ -685,7 +692,7 @@ void Client::stop_scripts(ReplyTicket ticket) {
   }
 }
 
-void Client::start(GroupId group, Batch batch, Batch::Done done) {
+void Client::start(GroupId group, CommandBatch batch, CommandBatch::Done done) {
   // Copy the fence's lock name, because it points into the command's arguments. Those no longer
   // exist when the Pipeline retries the request.
   auto lock = std::make_unique<const std::string>(options_.fence.lock);
@@ -695,28 +702,30 @@ void Client::start(GroupId group, Batch batch, Batch::Done done) {
   // The conditions of KV.TXN must never be checked against the stale data of a minority.
   batch.mode.allows_minority = batch.mode.allows_minority && batch.run.compares.empty();
   batch.done = [done = std::move(done), lock = std::move(lock)](
-                   const Status& status, const kv::BatchResult& ran) mutable { done(status, ran); };
+                   const Status& status, const kv::RedisBatchResult& ran) mutable {
+    done(status, ran);
+  };
   pipeline_of(group).start(std::move(batch));
 }
 
 // Returns the callback that ends the current command with an encoded reply.
 Client::Answered Client::reply_to(ReplyTicket ticket) {
-  const OnUnanswered reaction =
-      options_.need_log() ? OnUnanswered::kReplyWithError : OnUnanswered::kClose;
+  const NoResponsePolicy reaction =
+      options_.need_log() ? NoResponsePolicy::kReplyWithError : NoResponsePolicy::kClose;
   return [this, ticket, reaction](const Status& status, std::string_view bytes) {
-    finish(ticket, status, reaction, [&](Reply& reply) { reply.out().append(bytes); });
+    finish(ticket, status, reaction, [&](ReplyWriter& reply) { reply.out().append(bytes); });
   };
 }
 
-void Client::finish(ReplyTicket ticket, const Status& status, OnUnanswered reaction,
-                    UniqueFunction<void(Reply&)> write) {
+void Client::finish(ReplyTicket ticket, const Status& status, NoResponsePolicy reaction,
+                    UniqueFunction<void(ReplyWriter&)> write) {
   if (status.ok()) {
     return connection_.finish(ticket, write);
   }
-  if (reaction == OnUnanswered::kClose && is_unanswered(status)) {
+  if (reaction == NoResponsePolicy::kClose && is_unanswered(status)) {
     return connection_.close();
   }
-  connection_.finish(ticket, [&](Reply& reply) { write_refusal(status, reply); });
+  connection_.finish(ticket, [&](ReplyWriter& reply) { write_refusal(status, reply); });
 }
 
 // ---- reset and disconnection --------------------------------------------------------------------

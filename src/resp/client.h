@@ -30,7 +30,7 @@ namespace quorate::resp {
 // The options of the current command. A client sets them with the command prefixes ONCE
 // (idempotency key), FENCE (fencing token) and READ (read consistency).
 struct CommandOptions {
-  state::CommandKey once = {};
+  state::IdempotencyKey once = {};
   verb::Fence fence = {};  // the lock's name points into the command's arguments
   state::ReadMode mode = state::kUnspecifiedRead;
 
@@ -41,7 +41,7 @@ struct CommandOptions {
 // Says what the client sees if the cluster did not respond to a command. For a standard Redis
 // command, the node closes the connection: Redis clients can handle a disconnect, but do not know
 // Quorate's error codes. For Quorate's own commands, the node replies with an error.
-enum class OnUnanswered : uint8_t { kClose, kReplyWithError };
+enum class NoResponsePolicy : uint8_t { kClose, kReplyWithError };
 
 class Client final : public Session {
  public:
@@ -71,7 +71,7 @@ class Client final : public Session {
   // ---- parts and state --------------------------------------------------------------------------
   [[nodiscard]] Context& context() { return context_; }
   [[nodiscard]] Connection& connection() { return connection_; }
-  [[nodiscard]] ClientScope& scope() { return scope_; }
+  [[nodiscard]] LoginState& scope() { return scope_; }
   [[nodiscard]] Transaction& transaction() { return transaction_; }
   [[nodiscard]] Subscriber& subscriber() { return subscriber_; }
   [[nodiscard]] const Caller* caller() const { return scope_.caller(); }
@@ -161,15 +161,15 @@ class Client final : public Session {
   }
   // Sends the batch to the group, with the ONCE, FENCE and READ options of the current command.
   // REQUIRES: no other command of this client is in flight.
-  void start(GroupId group, Batch batch, Batch::Done done);
+  void start(GroupId group, CommandBatch batch, CommandBatch::Done done);
   // Runs one data command in each of the groups, without checking rights. The reply is the first
   // error, or else the last reply. REQUIRES: no other command of this client is in flight.
   void run_in(const std::vector<GroupId>& groups, Arguments words, Answered done);
   // Completes a command. If the status is ok, `write` writes the reply. Otherwise the client gets
   // an error. Exception: if the cluster did not respond and `reaction` is kClose, the connection is
   // closed.
-  void finish(ReplyTicket ticket, const Status& status, OnUnanswered reaction,
-              UniqueFunction<void(Reply&)> write);
+  void finish(ReplyTicket ticket, const Status& status, NoResponsePolicy reaction,
+              UniqueFunction<void(ReplyWriter&)> write);
 
  private:
   enum class Ordering : uint8_t {
@@ -211,12 +211,12 @@ class Client final : public Session {
 
   Context& context_;
   Connection& connection_;
-  ClientScope scope_;
+  LoginState scope_;
   Transaction transaction_;
   Subscriber subscriber_;
   std::vector<std::unique_ptr<Pipeline>> pipelines_;
   std::shared_ptr<BlockedPop> blocked_;  // null unless a blocking command is in flight
-  PopHistory pops_;
+  ConnectionPopState pops_;
   UniqueFunction<void()> give_up_;  // ends the waiting command if the client disconnects
   uint64_t revocations_before_wait_ = 0;
   bool is_gone_ = false;  // the client has disconnected, so no command may wait

@@ -44,19 +44,19 @@ TEST(resp, the_command_table_determines_how_a_command_is_routed) {
   const auto routing = [&](std::vector<std::string_view> words) {
     return rig.context().table.named_by(words)->row->action.routing;
   };
-  EXPECT_EQ(routing({"get"}), Routing::kLocalRead);
-  EXPECT_EQ(routing({"publish"}), Routing::kLocalRead);
-  EXPECT_EQ(routing({"set"}), Routing::kPipeline);
-  EXPECT_EQ(routing({"evalsha_ro"}), Routing::kPipeline);
-  EXPECT_EQ(routing({"blpop"}), Routing::kBlocking);
-  EXPECT_EQ(routing({"script"}), Routing::kContainer);
-  EXPECT_EQ(routing({"script", "load"}), Routing::kEveryGroup);
-  EXPECT_EQ(routing({"function", "kill"}), Routing::kStopScript);
-  EXPECT_EQ(routing({"client", "id"}), Routing::kImmediate);
-  EXPECT_EQ(routing({"client", "kill"}), Routing::kExclusive);
-  EXPECT_EQ(routing({"keys"}), Routing::kExclusive);
-  EXPECT_EQ(routing({"kv.put"}), Routing::kConcurrent);
-  EXPECT_EQ(routing({"once"}), Routing::kPrefix);
+  EXPECT_EQ(routing({"get"}), ExecutionKind::kLocalRead);
+  EXPECT_EQ(routing({"publish"}), ExecutionKind::kLocalRead);
+  EXPECT_EQ(routing({"set"}), ExecutionKind::kPipeline);
+  EXPECT_EQ(routing({"evalsha_ro"}), ExecutionKind::kPipeline);
+  EXPECT_EQ(routing({"blpop"}), ExecutionKind::kBlocking);
+  EXPECT_EQ(routing({"script"}), ExecutionKind::kContainer);
+  EXPECT_EQ(routing({"script", "load"}), ExecutionKind::kEveryGroup);
+  EXPECT_EQ(routing({"function", "kill"}), ExecutionKind::kStopScript);
+  EXPECT_EQ(routing({"client", "id"}), ExecutionKind::kImmediate);
+  EXPECT_EQ(routing({"client", "kill"}), ExecutionKind::kExclusive);
+  EXPECT_EQ(routing({"keys"}), ExecutionKind::kExclusive);
+  EXPECT_EQ(routing({"kv.put"}), ExecutionKind::kConcurrent);
+  EXPECT_EQ(routing({"once"}), ExecutionKind::kPrefix);
 }
 
 TEST(resp, hits_and_misses_count_keys_whatever_the_reply_is) {
@@ -131,10 +131,10 @@ TEST(resp, every_command_that_runs_on_the_event_loop_has_a_limit_of_arguments) {
   Client& client = rig.client("a");
   for (const CommandTable::Entry* const entry : rig.context().table.commands()) {
     const CommandSpec& row = *entry->row;
-    const Routing routing = row.action.routing;
+    const ExecutionKind routing = row.action.routing;
     if (row.arity < 0 && entry->subcommands.empty() && entry->name != "kv.txn" &&
-        routing != Routing::kPrefix &&
-        (routing == Routing::kBlocking || !row.action.is_in_machine())) {
+        routing != ExecutionKind::kPrefix &&
+        (routing == ExecutionKind::kBlocking || !row.action.is_in_machine())) {
       arguments[0] = entry->name;
       ASSERT_EQ(client.take_command(arguments), Session::AcceptResult::kYes);
       EXPECT_EQ(rig.ask("PING"),

@@ -25,15 +25,15 @@ ClusterView view_of(Client& client) {
   if (view.slots.front().group.none()) {
     return view;
   }
-  const std::vector<SlotsView> groups = std::exchange(view.slots, {});
+  const std::vector<SlotRangeView> groups = std::exchange(view.slots, {});
   GroupId last;
   for (size_t slot = 0; slot < kSlots; ++slot) {
     const auto number = static_cast<uint16_t>(slot);
     const GroupId group = api.group_of_slot(client.keyspace(), number);
     if (view.slots.empty() || group != last) {
       const auto its = std::find_if(groups.begin(), groups.end(),
-                                    [&](const SlotsView& each) { return each.group == group; });
-      view.slots.push_back(its == groups.end() ? SlotsView() : *its);
+                                    [&](const SlotRangeView& each) { return each.group == group; });
+      view.slots.push_back(its == groups.end() ? SlotRangeView() : *its);
       view.slots.back().first = number;
       last = group;
     }
@@ -50,7 +50,7 @@ bool is_served(const ClusterView& view, NodeId id) {
 // Returns the node to report as the master of these slots. Normally that is the group's leader, and
 // during an election it is another replica. If the chosen node has no Redis port, this node reports
 // itself, so that the slot map has no gaps. That is safe because any node can serve any key.
-NodeId first_of(const ClusterView& view, const SlotsView& slots) {
+NodeId first_of(const ClusterView& view, const SlotRangeView& slots) {
   if (is_served(view, slots.leader)) {
     return slots.leader;
   }
@@ -62,7 +62,7 @@ NodeId first_of(const ClusterView& view, const SlotsView& slots) {
   return view.self;
 }
 
-std::vector<NodeId> rest_of(const ClusterView& view, const SlotsView& slots) {
+std::vector<NodeId> rest_of(const ClusterView& view, const SlotRangeView& slots) {
   std::vector<NodeId> rest = slots.others;
   std::erase_if(rest,
                 [&](NodeId id) { return !is_served(view, id) || id == first_of(view, slots); });
@@ -71,7 +71,7 @@ std::vector<NodeId> rest_of(const ClusterView& view, const SlotsView& slots) {
 
 // ---- SLOTS --------------------------------------------------------------------------------------
 
-void write_node(const ClusterView& view, NodeId id, Reply& reply) {
+void write_node(const ClusterView& view, NodeId id, ReplyWriter& reply) {
   const NodeView& node = *view.node(id);
   reply.array(4);
   reply.bulk(node.host);
@@ -80,10 +80,10 @@ void write_node(const ClusterView& view, NodeId id, Reply& reply) {
   reply.array(0);
 }
 
-void run_slots(Client& client, Arguments, Reply& reply) {
+void run_slots(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = view_of(client);
   reply.array(view.slots.size());
-  for (const SlotsView& slots : view.slots) {
+  for (const SlotRangeView& slots : view.slots) {
     const std::vector<NodeId> rest = rest_of(view, slots);
     reply.array(3 + rest.size());
     reply.integer(slots.first);
@@ -97,7 +97,7 @@ void run_slots(Client& client, Arguments, Reply& reply) {
 
 // ---- SHARDS -------------------------------------------------------------------------------------
 
-void write_shard_node(const ClusterView& view, NodeId id, bool leads, Reply& reply) {
+void write_shard_node(const ClusterView& view, NodeId id, bool leads, ReplyWriter& reply) {
   const NodeView& node = *view.node(id);
   reply.map(7);
   reply.field("id", node_name(view.cluster_id, id));
@@ -111,11 +111,11 @@ void write_shard_node(const ClusterView& view, NodeId id, bool leads, Reply& rep
 
 // Returns one shard per node that leads any group, because Redis clients expect a node to be the
 // master of one shard.
-void run_shards(Client& client, Arguments, Reply& reply) {
+void run_shards(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = view_of(client);
   std::vector<NodeId> leaders;
   for (const NodeView& node : view.nodes) {
-    const auto leads = [&](const SlotsView& slots) { return first_of(view, slots) == node.id; };
+    const auto leads = [&](const SlotRangeView& slots) { return first_of(view, slots) == node.id; };
     if (!node.host.empty() && std::any_of(view.slots.begin(), view.slots.end(), leads)) {
       leaders.push_back(node.id);
     }
@@ -123,7 +123,7 @@ void run_shards(Client& client, Arguments, Reply& reply) {
   reply.array(leaders.size());
   for (const NodeId leader : leaders) {
     std::vector<int64_t> ends;
-    for (const SlotsView& slots : view.slots) {
+    for (const SlotRangeView& slots : view.slots) {
       if (first_of(view, slots) == leader) {
         ends.push_back(slots.first);
         ends.push_back(slots.last);
@@ -143,7 +143,7 @@ void run_shards(Client& client, Arguments, Reply& reply) {
 
 // ---- NODES --------------------------------------------------------------------------------------
 
-void run_nodes(Client& client, Arguments, Reply& reply) {
+void run_nodes(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = view_of(client);
   std::string text;
   for (const NodeView& node : view.nodes) {
@@ -157,7 +157,7 @@ void run_nodes(Client& client, Arguments, Reply& reply) {
       text += "master,fail";
     }
     text += " - 0 0 " + std::to_string(view.epoch) + (node.alive ? " connected" : " disconnected");
-    for (const SlotsView& slots : view.slots) {
+    for (const SlotRangeView& slots : view.slots) {
       if (first_of(view, slots) == node.id) {
         text += " " + std::to_string(slots.first) + "-" + std::to_string(slots.last);
       }
@@ -167,18 +167,18 @@ void run_nodes(Client& client, Arguments, Reply& reply) {
   reply.verbatim(text);
 }
 
-void run_myid(Client& client, Arguments, Reply& reply) {
+void run_myid(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = view_of(client);
   reply.bulk(node_name(view.cluster_id, view.self));
 }
 
 // ---- INFO ---------------------------------------------------------------------------------------
 
-void run_cluster_info(Client& client, Arguments, Reply& reply) {
+void run_cluster_info(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = view_of(client);
   size_t led = 0;
   std::vector<NodeId> leaders;
-  for (const SlotsView& slots : view.slots) {
+  for (const SlotRangeView& slots : view.slots) {
     if (!slots.leader.none()) {
       led += size_t{slots.last} - slots.first + 1;
       leaders.push_back(slots.leader);
@@ -199,31 +199,31 @@ void run_cluster_info(Client& client, Arguments, Reply& reply) {
 
 // ---- keys and slots -----------------------------------------------------------------------------
 
-void run_keyslot(Client&, Arguments arguments, Reply& reply) {
+void run_keyslot(Client&, Arguments arguments, ReplyWriter& reply) {
   reply.integer(slot_of(arguments[2]));
 }
 
 // ---- read modes ---------------------------------------------------------------------------------
 
 // READONLY and READWRITE only change a flag in CLIENT LIST. Reads are always linearizable.
-void run_readonly(Client& client, Arguments, Reply& reply) {
+void run_readonly(Client& client, Arguments, ReplyWriter& reply) {
   client.attributes.read_only = true;
   reply.ok();
 }
 
-void run_readwrite(Client& client, Arguments, Reply& reply) {
+void run_readwrite(Client& client, Arguments, ReplyWriter& reply) {
   client.attributes.read_only = false;
   reply.ok();
 }
 
-void run_asking(Client&, Arguments, Reply& reply) { reply.ok(); }
+void run_asking(Client&, Arguments, ReplyWriter& reply) { reply.ok(); }
 
 // Client libraries detect cluster mode by whether CLUSTER commands fail. So these commands must
 // return this error if and only if INFO and HELLO report a standalone server.
 constexpr char kNoCluster[] = "ERR This instance has cluster support disabled";
 
 template <ImmediateHandler kRun>
-void in_cluster(Client& client, Arguments arguments, Reply& reply) {
+void in_cluster(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (!client.context().is_cluster(client.keyspace())) {
     return reply.error(kNoCluster);
   }

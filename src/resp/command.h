@@ -4,7 +4,7 @@
 //
 // Redis's data commands run in the state machine, and row_from() derives their rows from
 // redis/command.h. Every other row names a handler function, and the handler's signature determines
-// the row's Routing.
+// the row's ExecutionKind.
 #pragma once
 
 #include <cstdint>
@@ -27,9 +27,9 @@ namespace quorate::resp {
 
 class Client;
 
-// Routing says where a command runs, and how it is ordered relative to the connection's other
+// ExecutionKind says where a command runs, and how it is ordered relative to the connection's other
 // commands. Client::dispatch() has one case for each value.
-enum class Routing : uint8_t {
+enum class ExecutionKind : uint8_t {
   kContainer,  // only its subcommands can run
 
   // For the next four values, a handler function in this folder runs the command.
@@ -47,7 +47,7 @@ enum class Routing : uint8_t {
 };
 
 // The handler of a kImmediate command.
-using ImmediateHandler = void (*)(Client& client, Arguments arguments, Reply& reply);
+using ImmediateHandler = void (*)(Client& client, Arguments arguments, ReplyWriter& reply);
 // The handler of a kExclusive command. `ticket` is the slot that is reserved for its reply, and the
 // handler must eventually pass it to Connection::finish().
 using ExclusiveHandler = void (*)(Client& client, Arguments arguments, ReplyTicket ticket);
@@ -56,12 +56,12 @@ using ExclusiveHandler = void (*)(Client& client, Arguments arguments, ReplyTick
 // called again later.
 using ConcurrentHandler = Session::AcceptResult (*)(Client& client, Arguments arguments);
 
-using enum redis::Flag;
+using enum redis::CommandFlag;
 using redis::kReadFast;
 using redis::kStore;
 using redis::kStoreFast;
-// Flags for CommandSpec::flags in addition to those of redis::Flag. The state machine does not know
-// them.
+// Flags for CommandSpec::flags in addition to those of redis::CommandFlag. The state machine does
+// not know them.
 constexpr uint32_t kNotQueued = kFirstFrontendFlag;          // runs at once inside a MULTI
 constexpr uint32_t kCommitsMulti = kFirstFrontendFlag << 1;  // EXEC
 // Marks a read that the connection handles itself, such as INFO. Inside a MULTI, it runs after the
@@ -84,28 +84,28 @@ inline constexpr size_t kHandlerArgumentsMax = 32 * 1024;
 
 struct CommandSpec;
 
-// Dispatch says how a command is run: its Routing, and its handler or subcommands. The constructors
-// are implicit, so that a table row only needs to name the handler.
-struct Dispatch {
-  constexpr Dispatch() = default;
-  constexpr explicit Dispatch(Routing how, ConcurrentHandler handler = nullptr)
+// DispatchSpec says how a command is run: its ExecutionKind, and its handler or subcommands. The
+// constructors are implicit, so that a table row only needs to name the handler.
+struct DispatchSpec {
+  constexpr DispatchSpec() = default;
+  constexpr explicit DispatchSpec(ExecutionKind how, ConcurrentHandler handler = nullptr)
       : routing(how), pipelined(handler) {}
-  constexpr Dispatch(ImmediateHandler handler)
-      : routing(Routing::kImmediate), run(handler) {}  // NOLINT
-  constexpr Dispatch(ExclusiveHandler handler)
-      : routing(Routing::kExclusive), start(handler) {}  // NOLINT
-  constexpr Dispatch(ConcurrentHandler handler)
-      : Dispatch(Routing::kConcurrent, handler) {}  // NOLINT
+  constexpr DispatchSpec(ImmediateHandler handler)
+      : routing(ExecutionKind::kImmediate), run(handler) {}  // NOLINT
+  constexpr DispatchSpec(ExclusiveHandler handler)
+      : routing(ExecutionKind::kExclusive), start(handler) {}  // NOLINT
+  constexpr DispatchSpec(ConcurrentHandler handler)
+      : DispatchSpec(ExecutionKind::kConcurrent, handler) {}  // NOLINT
   template <size_t kCount>
-  constexpr Dispatch(const CommandSpec (&rows)[kCount]) : subcommands(rows) {}  // NOLINT
+  constexpr DispatchSpec(const CommandSpec (&rows)[kCount]) : subcommands(rows) {}  // NOLINT
   // This constructor is for a command that has subcommands but also runs without one.
   template <size_t kCount>
-  constexpr Dispatch(ImmediateHandler handler, const CommandSpec (&rows)[kCount])
-      : routing(Routing::kImmediate), run(handler), subcommands(rows) {}
+  constexpr DispatchSpec(ImmediateHandler handler, const CommandSpec (&rows)[kCount])
+      : routing(ExecutionKind::kImmediate), run(handler), subcommands(rows) {}
 
-  [[nodiscard]] bool is_in_machine() const { return routing >= Routing::kLocalRead; }
+  [[nodiscard]] bool is_in_machine() const { return routing >= ExecutionKind::kLocalRead; }
 
-  Routing routing = Routing::kContainer;
+  ExecutionKind routing = ExecutionKind::kContainer;
   ImmediateHandler run = nullptr;
   ExclusiveHandler start = nullptr;
   ConcurrentHandler pipelined = nullptr;
@@ -124,7 +124,7 @@ struct CommandSpec {
   std::string_view group;  // for COMMAND DOCS, such as "string"
   std::string_view since;  // the version of Redis that introduced the command
   std::string_view summary;
-  Dispatch action = {};
+  DispatchSpec action = {};
   const VerbCommand* verb = nullptr;  // set if verb_rows() has generated this row
 };
 
@@ -141,9 +141,9 @@ using redis::kWrongType;
 // Writes the error reply for a standard Redis command. The reply normally begins with the error
 // code of `status`. A failed increment (kPreconditionFailed without a Reason) begins with ERR, as
 // in Redis.
-void write_failure(const Status& status, Reply& reply);
+void write_failure(const Status& status, ReplyWriter& reply);
 // Writes the error reply for a transaction or a Quorate-specific command. The reply begins with the
 // error code of `status`.
-void write_refusal(const Status& status, Reply& reply);
+void write_refusal(const Status& status, ReplyWriter& reply);
 
 }  // namespace quorate::resp

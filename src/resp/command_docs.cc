@@ -60,7 +60,7 @@ std::vector<std::string_view> uses_of(const CommandSpec& row, bool is_first_key)
   return std::vector<std::string_view>{"RO", "access"};
 }
 
-void write_uses(const CommandSpec& row, bool is_first_key, Reply& reply) {
+void write_uses(const CommandSpec& row, bool is_first_key, ReplyWriter& reply) {
   const std::vector<std::string_view> uses = uses_of(row, is_first_key);
   reply.set(uses.size());
   for (const std::string_view use : uses) {
@@ -83,7 +83,7 @@ bool has_movable_keys(const CommandTable::Entry& entry) {
 // Returns the flags that COMMAND reports, adjusted to the meanings that they have in Redis.
 uint32_t reported_flags(const CommandTable::Entry& entry) {
   const CommandSpec& row = *entry.row;
-  uint32_t flags = row.action.routing == Routing::kContainer ? 0 : row.flags;
+  uint32_t flags = row.action.routing == ExecutionKind::kContainer ? 0 : row.flags;
   // Do not report "noscript" if scripts can call the command. A command may be implemented both by
   // the connection and by the state machine (entry.command), and scripts call the latter.
   if (entry.command != nullptr && (entry.command->flags & kNoScript) == 0) {
@@ -154,7 +154,8 @@ struct SpecField {
   int value;
 };
 
-void write_spec(std::string_view type, std::initializer_list<SpecField> fields, Reply& reply) {
+void write_spec(std::string_view type, std::initializer_list<SpecField> fields,
+                ReplyWriter& reply) {
   reply.map(2);
   reply.field("type", type);
   reply.bulk("spec");
@@ -165,7 +166,7 @@ void write_spec(std::string_view type, std::initializer_list<SpecField> fields, 
   }
 }
 
-void write_key_specs(const CommandSpec& row, Reply& reply) {
+void write_key_specs(const CommandSpec& row, ReplyWriter& reply) {
   if (row.first_key == 0) {
     reply.array(0);
     return;
@@ -181,7 +182,7 @@ void write_key_specs(const CommandSpec& row, Reply& reply) {
   write_spec("range", {{"lastkey", last}, {"keystep", row.key_step}, {"limit", 0}}, reply);
 }
 
-void write_info(const CommandTable::Entry& entry, Reply& reply) {
+void write_info(const CommandTable::Entry& entry, ReplyWriter& reply) {
   if (reply.is_full()) {
     return;  // the connection will discard the reply
   }
@@ -210,7 +211,7 @@ void write_info(const CommandTable::Entry& entry, Reply& reply) {
   }
 }
 
-void write_docs(const CommandTable::Entry& entry, Reply& reply) {
+void write_docs(const CommandTable::Entry& entry, ReplyWriter& reply) {
   if (reply.is_full()) {
     return;
   }
@@ -246,7 +247,7 @@ const CommandTable::Entry* named(CommandTable& table, std::string_view name) {
 
 }  // namespace
 
-void run_command(Client& client, Arguments, Reply& reply) {
+void run_command(Client& client, Arguments, ReplyWriter& reply) {
   const std::vector<CommandTable::Entry*>& commands = client.context().table.commands();
   reply.array(commands.size());
   for (const CommandTable::Entry* entry : commands) {
@@ -254,11 +255,11 @@ void run_command(Client& client, Arguments, Reply& reply) {
   }
 }
 
-void run_command_count(Client& client, Arguments, Reply& reply) {
+void run_command_count(Client& client, Arguments, ReplyWriter& reply) {
   reply.integer(static_cast<int64_t>(client.context().table.commands().size()));
 }
 
-void run_command_info(Client& client, Arguments arguments, Reply& reply) {
+void run_command_info(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (arguments.size() == 2) {
     run_command(client, arguments, reply);
     return;
@@ -274,7 +275,7 @@ void run_command_info(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-void run_command_docs(Client& client, Arguments arguments, Reply& reply) {
+void run_command_docs(Client& client, Arguments arguments, ReplyWriter& reply) {
   std::vector<const CommandTable::Entry*> wanted;
   if (arguments.size() == 2) {
     const std::vector<CommandTable::Entry*>& commands = client.context().table.commands();
@@ -291,7 +292,7 @@ void run_command_docs(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-void run_command_list(Client& client, Arguments arguments, Reply& reply) {
+void run_command_list(Client& client, Arguments arguments, ReplyWriter& reply) {
   const bool is_filtered = arguments.size() == 5 && is_word(arguments[2], "filterby");
   const bool by_pattern = is_filtered && is_word(arguments[3], "pattern");
   const bool by_category = is_filtered && is_word(arguments[3], "aclcat");
@@ -334,7 +335,7 @@ namespace {
 // and sets `found` to the command's table row. If the command is invalid or has no keys, it writes
 // an error reply and returns an empty list.
 std::vector<std::string_view> keys_of(Client& client, Arguments whole, const CommandSpec*& found,
-                                      Reply& reply) {
+                                      ReplyWriter& reply) {
   std::string error;
   const CommandTable::Entry* const entry = client.context().table.find(whole, error);
   if (entry == nullptr) {
@@ -375,7 +376,7 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Com
 
 }  // namespace
 
-void run_command_getkeys(Client& client, Arguments arguments, Reply& reply) {
+void run_command_getkeys(Client& client, Arguments arguments, ReplyWriter& reply) {
   const CommandSpec* row = nullptr;
   const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), row, reply);
   if (!keys.empty()) {
@@ -386,7 +387,7 @@ void run_command_getkeys(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& reply) {
+void run_command_getkeysandflags(Client& client, Arguments arguments, ReplyWriter& reply) {
   const CommandSpec* row = nullptr;
   const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), row, reply);
   if (!keys.empty()) {
@@ -399,7 +400,7 @@ void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& rep
   }
 }
 
-void run_help(Client& client, Arguments arguments, Reply& reply) {
+void run_help(Client& client, Arguments arguments, ReplyWriter& reply) {
   const CommandTable::Entry* const entry = client.context().table.find(arguments[0]);
   std::vector<std::string> lines;
   lines.push_back(upper_case(entry->name) +

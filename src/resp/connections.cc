@@ -14,7 +14,7 @@ namespace {
 
 // ---- PING to AUTH -------------------------------------------------------------------------------
 
-void run_ping(Client& client, Arguments arguments, Reply& reply) {
+void run_ping(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (arguments.size() > 2) {
     reply.error("ERR wrong number of arguments for 'ping' command");
   } else if (!client.subscriber().topics().empty() && reply.protocol() == 2) {
@@ -27,9 +27,9 @@ void run_ping(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-void run_echo(Client&, Arguments arguments, Reply& reply) { reply.bulk(arguments[1]); }
+void run_echo(Client&, Arguments arguments, ReplyWriter& reply) { reply.bulk(arguments[1]); }
 
-void run_quit(Client& client, Arguments, Reply& reply) {
+void run_quit(Client& client, Arguments, ReplyWriter& reply) {
   reply.ok();
   // Stop push messages now. The connection stays open until the OK is written, and nothing may
   // follow that reply.
@@ -37,12 +37,12 @@ void run_quit(Client& client, Arguments, Reply& reply) {
   client.connection().end();
 }
 
-void run_reset(Client& client, Arguments, Reply& reply) {
+void run_reset(Client& client, Arguments, ReplyWriter& reply) {
   client.reset();
   reply.simple("RESET");
 }
 
-void run_select(Client& client, Arguments arguments, Reply& reply) {
+void run_select(Client& client, Arguments arguments, ReplyWriter& reply) {
   int64_t db = 0;
   if (!parse_integer(arguments[1], db)) {
     return reply.error(kNotAnInteger);
@@ -50,7 +50,7 @@ void run_select(Client& client, Arguments arguments, Reply& reply) {
   if (db < 0 || db >= redis::kDatabases) {
     return reply.error("ERR DB index is out of range");
   }
-  client.scope().select(static_cast<redis::Db>(db));
+  client.scope().select(static_cast<redis::DbIndex>(db));
   reply.ok();
 }
 
@@ -63,7 +63,7 @@ listener::Credentials credentials_of(std::string_view user, std::string_view sec
   return {std::string(user), std::string(secret)};
 }
 
-void write_auth_result(const Status& status, Reply& reply) {
+void write_auth_result(const Status& status, ReplyWriter& reply) {
   if (status.ok()) {
     reply.ok();
   } else if (status.code() == Code::kUnauthenticated) {
@@ -76,7 +76,7 @@ void write_auth_result(const Status& status, Reply& reply) {
 // Rejects a login while the connection has WATCHed keys. The login could switch to another
 // keyspace, in which the user may have no right to read those keys.
 void log_in_unless_watching(Client& client, const listener::Credentials& credentials,
-                            ClientScope::Done done) {
+                            LoginState::Done done) {
   if (client.transaction().watched() != 0) {
     return done(
         Status(Code::kInvalidArgument, "cannot log in while keys are watched; send UNWATCH first"));
@@ -91,16 +91,16 @@ void start_auth(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (arguments.size() > 3) {
     target.fail(kSyntaxError);
   } else if (client.context().gate != nullptr) {
-    log_in_unless_watching(client, credentials_of(user, arguments.back()),
-                           [target](const Status& status) {
-                             target.finish([&](Reply& reply) { write_auth_result(status, reply); });
-                           });
+    log_in_unless_watching(
+        client, credentials_of(user, arguments.back()), [target](const Status& status) {
+          target.finish([&](ReplyWriter& reply) { write_auth_result(status, reply); });
+        });
   } else if (user != "default") {
     target.fail(kWrongPass);
   } else if (!has_user) {
     target.fail(kNoPassword);
   } else {
-    target.finish([](Reply& reply) { reply.ok(); });
+    target.finish([](ReplyWriter& reply) { reply.ok(); });
   }
 }
 
@@ -123,7 +123,7 @@ constexpr char kClientNames[] = "Client names";
 
 // ---- HELLO --------------------------------------------------------------------------------------
 
-struct Hello {
+struct HelloArguments {
   int64_t protocol = 2;
   bool has_credentials = false;
   std::string user;
@@ -131,7 +131,7 @@ struct Hello {
   std::optional<std::string> name;
 };
 
-std::string parse_hello(Arguments arguments, Hello& hello) {
+std::string parse_hello(Arguments arguments, HelloArguments& hello) {
   if (arguments.size() > 1) {
     if (!parse_integer(arguments[1], hello.protocol)) {
       return "ERR Protocol version is not an integer or out of range";
@@ -159,7 +159,7 @@ std::string parse_hello(Arguments arguments, Hello& hello) {
   return {};
 }
 
-void write_hello(Client& client, Reply& reply) {
+void write_hello(Client& client, ReplyWriter& reply) {
   const Context& context = client.context();
   reply.map(context.is_sentinel ? 6 : 7);
   reply.field("server", "redis");
@@ -178,13 +178,13 @@ void write_hello(Client& client, Reply& reply) {
 
 // Applies the options of a HELLO, and writes its reply. REQUIRES: the client has logged in, or
 // access control is off.
-void greet(Client& client, const Hello& hello, ReplyTicket ticket) {
+void greet(Client& client, const HelloArguments& hello, ReplyTicket ticket) {
   Connection& connection = client.connection();
   if (hello.name) {
     client.attributes.name = *hello.name;
   }
   connection.set_protocol(static_cast<int>(hello.protocol));
-  connection.finish(ticket, [&](Reply& reply) { write_hello(client, reply); });
+  connection.finish(ticket, [&](ReplyWriter& reply) { write_hello(client, reply); });
 }
 
 constexpr char kHelloNoAuth[] =
@@ -193,7 +193,7 @@ constexpr char kHelloNoAuth[] =
     "protocol version at the same time";
 
 void start_hello(Client& client, Arguments arguments, ReplyTicket ticket) {
-  Hello hello;
+  HelloArguments hello;
   hello.protocol = client.connection().protocol();
   std::string error = parse_hello(arguments, hello);
   const bool is_controlled = client.context().gate != nullptr;
@@ -210,23 +210,24 @@ void start_hello(Client& client, Arguments arguments, ReplyTicket ticket) {
     greet(client, hello, ticket);
     return;
   }
-  log_in_unless_watching(client, credentials_of(hello.user, hello.secret),
-                         [hello, place = place_of(client, ticket)](const Status& status) {
-                           if (status.ok()) {
-                             greet(place.client(), hello, place.ticket);
-                           } else {
-                             place.finish([&](Reply& reply) { write_auth_result(status, reply); });
-                           }
-                         });
+  log_in_unless_watching(
+      client, credentials_of(hello.user, hello.secret),
+      [hello, place = place_of(client, ticket)](const Status& status) {
+        if (status.ok()) {
+          greet(place.client(), hello, place.ticket);
+        } else {
+          place.finish([&](ReplyWriter& reply) { write_auth_result(status, reply); });
+        }
+      });
 }
 
 // ---- CLIENT -------------------------------------------------------------------------------------
 
-void run_client_id(Client& client, Arguments, Reply& reply) {
+void run_client_id(Client& client, Arguments, ReplyWriter& reply) {
   reply.integer(static_cast<int64_t>(client.connection().id()));
 }
 
-void run_client_getname(Client& client, Arguments, Reply& reply) {
+void run_client_getname(Client& client, Arguments, ReplyWriter& reply) {
   if (client.attributes.name.empty()) {
     reply.null();
   } else {
@@ -234,7 +235,7 @@ void run_client_getname(Client& client, Arguments, Reply& reply) {
   }
 }
 
-void run_client_setname(Client& client, Arguments arguments, Reply& reply) {
+void run_client_setname(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (const std::string error = check_name(kClientNames, arguments[2]); !error.empty()) {
     reply.error(error);
     return;
@@ -243,7 +244,7 @@ void run_client_setname(Client& client, Arguments arguments, Reply& reply) {
   reply.ok();
 }
 
-void run_client_setinfo(Client& client, Arguments arguments, Reply& reply) {
+void run_client_setinfo(Client& client, Arguments arguments, ReplyWriter& reply) {
   const bool is_name = is_word(arguments[2], "lib-name");
   if (!is_name && !is_word(arguments[2], "lib-ver")) {
     reply.error("ERR Unrecognized option '" + std::string(arguments[2]) + "'");
@@ -256,7 +257,7 @@ void run_client_setinfo(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-void run_switch(bool& flag, Arguments arguments, Reply& reply) {
+void run_switch(bool& flag, Arguments arguments, ReplyWriter& reply) {
   if (is_word(arguments[2], "on") || is_word(arguments[2], "off")) {
     flag = is_word(arguments[2], "on");
     reply.ok();
@@ -265,21 +266,21 @@ void run_switch(bool& flag, Arguments arguments, Reply& reply) {
   }
 }
 
-void run_client_no_evict(Client& client, Arguments arguments, Reply& reply) {
+void run_client_no_evict(Client& client, Arguments arguments, ReplyWriter& reply) {
   run_switch(client.attributes.no_evict, arguments, reply);
 }
 
-void run_client_no_touch(Client& client, Arguments arguments, Reply& reply) {
+void run_client_no_touch(Client& client, Arguments arguments, ReplyWriter& reply) {
   run_switch(client.attributes.no_touch, arguments, reply);
 }
 
 // CLIENT REPLY ON sends a reply; OFF and SKIP do not. The parameter `reply` discards its output
-// if the connection was muted, so the OK is written to a new Reply after unmuting.
-void run_client_reply(Client& client, Arguments arguments, Reply& reply) {
+// if the connection was muted, so the OK is written to a new ReplyWriter after unmuting.
+void run_client_reply(Client& client, Arguments arguments, ReplyWriter& reply) {
   Connection& connection = client.connection();
   if (is_word(arguments[2], "on")) {
     connection.mute(false);
-    Reply answer = connection.reply();
+    ReplyWriter answer = connection.reply();
     answer.ok();
   } else if (is_word(arguments[2], "off")) {
     connection.mute(true);
@@ -344,18 +345,19 @@ std::string described(Connection& connection, Instant now, uint64_t id_offset = 
   const auto seconds = [now](Instant since) {
     return static_cast<uint64_t>(std::max<int64_t>((now - since).millis(), 0) / 1'000);
   };
-  const auto subscriptions = [&](std::string_view name, redis::Subscription kind) {
+  const auto subscriptions = [&](std::string_view name, redis::SubscriptionKind kind) {
     return number(name, client.subscriber().count(kind));
   };
-  const Tracker* const tracker = client.context().tracking.find(connection.id());
+  const ClientTrackingState* const tracker = client.context().tracking.find(connection.id());
   const Transaction& transaction = client.transaction();
   return "id=" + std::to_string(id_offset + connection.id()) + field("addr", connection.peer()) +
          field("laddr", local_address(connection)) + field("name", client.attributes.name) +
          number("age", seconds(connection.since())) +
          number("idle", seconds(connection.used_at())) + field("flags", client_flags(client)) +
-         number("db", client.scope().db()) + subscriptions("sub", redis::Subscription::kChannel) +
-         subscriptions("psub", redis::Subscription::kPattern) +
-         subscriptions("ssub", redis::Subscription::kShard) +
+         number("db", client.scope().db()) +
+         subscriptions("sub", redis::SubscriptionKind::kChannel) +
+         subscriptions("psub", redis::SubscriptionKind::kPattern) +
+         subscriptions("ssub", redis::SubscriptionKind::kShard) +
          (transaction.is_open() ? number("multi", transaction.queued()) : " multi=-1") +
          number("watch", transaction.watched()) + number("qbuf", connection.input_bytes()) +
          number("qbuf-free", connection.input_room()) + " argv-mem=0 multi-mem=0" +
@@ -531,9 +533,9 @@ std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter)
   return nodes;
 }
 
-// A CLIENT KILL or UNBLOCK may be forwarded to other nodes. InterruptReply adds up how many clients
-// each node has killed or unblocked, and replies with the total.
-struct InterruptReply {
+// A CLIENT KILL or UNBLOCK may be forwarded to other nodes. KillOrUnblockReply adds up how many
+// clients each node has killed or unblocked, and replies with the total.
+struct KillOrUnblockReply {
   ReplyTarget place;
   bool has_old_syntax;
   size_t awaited;
@@ -549,11 +551,11 @@ struct InterruptReply {
     if (!is_confirmed) {
       place.fail("UNKNOWN another node has not confirmed the command; repeat it");
     } else if (!has_old_syntax) {
-      place.finish([this](Reply& reply) { reply.integer(static_cast<int64_t>(total)); });
+      place.finish([this](ReplyWriter& reply) { reply.integer(static_cast<int64_t>(total)); });
     } else if (total == 0) {
       place.fail("ERR No such client");
     } else {
-      place.finish([](Reply& reply) { reply.ok(); });
+      place.finish([](ReplyWriter& reply) { reply.ok(); });
     }
   }
 };
@@ -576,8 +578,8 @@ void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket tic
   if (command.size() > kForwardedBytesMax) {
     return target.fail("ERR the filters must not be longer than 64 KiB");
   }
-  const auto reply = std::make_shared<InterruptReply>(
-      InterruptReply{target, arguments.size() == 3 && !filter.unblock_with, nodes.size() + 1});
+  const auto reply = std::make_shared<KillOrUnblockReply>(
+      KillOrUnblockReply{target, arguments.size() == 3 && !filter.unblock_with, nodes.size() + 1});
   for (const NodeId node : nodes) {
     context.topology.interrupt_clients(
         node, command, [reply](std::optional<uint64_t> count) { reply->add(count); });
@@ -587,7 +589,7 @@ void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket tic
 
 // ---- CLIENT LIST --------------------------------------------------------------------------------
 
-struct ClientList {
+struct ClientListRequest {
   std::optional<std::string> type;
   std::vector<uint64_t> ids;
   std::string user;  // a text that each line must contain; empty for an administrator
@@ -630,7 +632,7 @@ struct ClientList {
 
 void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) {
   Context& context = client.context();
-  const auto list = std::make_shared<ClientList>();
+  const auto list = std::make_shared<ClientListRequest>();
   if (const std::string error = list->parse(arguments); !error.empty()) {
     return place_of(client, ticket).fail(error);
   }
@@ -652,7 +654,7 @@ void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) 
   const auto arrive = [list, place = place_of(client, ticket)](std::string_view lines) {
     list->add(lines);
     if (--list->awaited == 0) {
-      place.finish([&](Reply& reply) { reply.verbatim(list->text); });
+      place.finish([&](ReplyWriter& reply) { reply.verbatim(list->text); });
     }
   };
   const ClusterView view = context.topology.view();
@@ -665,7 +667,7 @@ void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) 
   arrive("");
 }
 
-void run_client_info(Client& client, Arguments, Reply& reply) {
+void run_client_info(Client& client, Arguments, ReplyWriter& reply) {
   reply.verbatim(described(client.connection(), client.context().clock.now()));
 }
 

@@ -10,7 +10,7 @@
 #include <tuple>
 
 #include "kv/watches.h"
-#include "listener/wait_timer.h"
+#include "listener/poll_timer.h"
 #include "meta/api.h"
 #include "resp/backend.h"
 #include "resp/blocked_pop.h"
@@ -41,16 +41,16 @@ struct ProcessStats {
 };
 
 // Changes the memory limit of all nodes. With zero, each node returns to its configured limit.
-using SetMemoryLimit =
+using SetMemoryLimitCallback =
     std::function<void(uint64_t bytes, UniqueFunction<void(const Status&)> done)>;
 
 // Creates or changes a user. An empty password keeps the current one.
-using PutUser =
+using PutUserCallback =
     std::function<void(const std::string& name, const std::string& password,
                        const std::vector<meta::Grant>& grants, UniqueFunction<void(Status)> done)>;
 
-// PerSecond counts events, and reports how many occurred in the last complete second.
-class PerSecond {
+// RateCounter counts events, and reports how many occurred in the last complete second.
+class RateCounter {
  public:
   void add(Instant now, uint64_t count) {
     advance(now);
@@ -127,27 +127,27 @@ struct Context : Backend {
   Server& server;
   CommandTable& table;
 
-  ChangeFeed feed{*this, ChangeFeed::FeedContent::kKeys};
+  ChangeFeed feed{*this, ChangeFeed::FeedKind::kKeys};
   Subscribers subscribers{*this, topology};
-  Tracking tracking{*this, feed, subscribers};
+  TrackingTable tracking{*this, feed, subscribers};
   Sentinel sentinel{*this, topology, subscribers};
   WaitQueues wait_queues{feed};
   UnackedPops unacked_pops{*this};
   ScanCursors cursors;
   SlowLog slow_log;
-  Monitors monitors;
+  MonitorClients monitors;
   ClientPause pause{*this};
   meta::Api meta{kv.proposer()};
   kv::Watches key_watches{kv};
-  listener::WaitTimer watch_timer{key_watches.loop(), clock, timer,
-                                  listener::WaitTimer::PollMode::kYielding};
+  listener::PollTimer watch_timer{key_watches.loop(), clock, timer,
+                                  listener::PollTimer::PollMode::kYielding};
   // The encoded KV.WATCH events of large changes, by group, revision and RESP version. All watchers
   // share one copy, which is freed when the last of them has sent it.
   std::map<std::tuple<GroupId, Revision, int>, std::weak_ptr<const std::string>> large_changes;
   // The values from CONFIG SET for Redis settings that Quorate accepts but ignores.
   std::map<std::string_view, int64_t> ignored_settings;
-  SetMemoryLimit set_memory_limit;  // empty if the limit is fixed
-  PutUser put_user;                 // may be empty
+  SetMemoryLimitCallback set_memory_limit;  // empty if the limit is fixed
+  PutUserCallback put_user;                 // may be empty
   bool is_always_cluster = false;
   bool syncs_writes = true;  // false if writes are acknowledged before they are synced
 
@@ -163,7 +163,7 @@ struct Context : Backend {
   std::function<ProcessStats()> process_stats;  // may be empty
   Instant begun = {};
   uint64_t commands = 0;
-  PerSecond rate;       // commands per second
+  RateCounter rate;     // commands per second
   uint64_t errors = 0;  // error replies
   std::map<std::string, uint64_t, std::less<>> errors_by_code;
   ProcessStats stats_at_reset;  // at the last CONFIG RESETSTAT

@@ -27,7 +27,7 @@ constexpr char kNotKeyspaceAdmin[] =
     "NOPERM only administrators of the keyspace may use this command";
 
 // SLOWLOG and MONITOR reveal keys and values, so they need the admin and read rights for all keys.
-bool may_inspect(const ClientScope& scope) { return scope.may(rights::kAdmin | rights::kRead, ""); }
+bool may_inspect(const LoginState& scope) { return scope.may(rights::kAdmin | rights::kRead, ""); }
 
 std::string shortened_word(std::string_view word) {
   if (word.size() <= kSlowWordBytesMax) {
@@ -152,16 +152,16 @@ void SlowLog::set_size_max(size_t size) {
   entries_.resize(std::min(entries_.size(), size));
 }
 
-// ---- Monitors -----------------------------------------------------------------------------------
+// ---- MonitorClients -----------------------------------------------------------------------------
 
-void Monitors::add(Client& client) { clients_.emplace(client.connection().id(), &client); }
-void Monitors::remove(Client& client) { clients_.erase(client.connection().id()); }
-bool Monitors::contains(Client& client) const {
+void MonitorClients::add(Client& client) { clients_.emplace(client.connection().id(), &client); }
+void MonitorClients::remove(Client& client) { clients_.erase(client.connection().id()); }
+bool MonitorClients::contains(Client& client) const {
   return clients_.contains(client.connection().id());
 }
 
 // As in Redis, administrative commands are not shown.
-void Monitors::feed(Client& sender, const CommandTable::Entry& entry, Arguments arguments) {
+void MonitorClients::feed(Client& sender, const CommandTable::Entry& entry, Arguments arguments) {
   if ((entry.row->flags & kAdmin) != 0 || entry.name == "monitor") {
     return;
   }
@@ -174,7 +174,7 @@ void Monitors::feed(Client& sender, const CommandTable::Entry& entry, Arguments 
       unread_bytes > kMonitorOutputBytesMax ? unread_bytes / clients_.size() : SIZE_MAX;
   for (auto at = clients_.begin(); at != clients_.end();) {
     Client& monitor = *(at++)->second;
-    ClientScope& scope = monitor.scope();
+    LoginState& scope = monitor.scope();
     Connection& connection = monitor.connection();
     scope.recheck();
     if (!may_inspect(scope) || !scope.trust_error().empty() ||
@@ -187,7 +187,7 @@ void Monitors::feed(Client& sender, const CommandTable::Entry& entry, Arguments 
       if (line.empty()) {
         line = monitor_line(sender, *entry.row, arguments);
       }
-      connection.push([&line](Reply& reply) { reply.simple(line); });
+      connection.push([&line](ReplyWriter& reply) { reply.simple(line); });
     }
   }
 }
@@ -215,7 +215,7 @@ void ClientPause::set(Duration time, bool holds_reads) {
         connection != nullptr && !connection->is_closed()) {
       Client& client = client_of(*connection);
       client.end_wait();
-      connection->finish(ticket, [](Reply&) {});
+      connection->finish(ticket, [](ReplyWriter&) {});
     }
   }
 }
@@ -239,16 +239,16 @@ void pause_all_nodes(const ReplyTarget& target, Duration time, bool holds_reads)
     if (!is_confirmed) {
       return target.fail("UNKNOWN another node has not confirmed the command; repeat it");
     }
-    target.finish([](Reply& reply) { reply.ok(); });
+    target.finish([](ReplyWriter& reply) { reply.ok(); });
   });
 }
 
 // A client sees the slow log entries of its keyspace. A cluster administrator sees all entries.
-bool is_shown_to(const ClientScope& scope, const SlowLog::Entry& entry) {
+bool is_shown_to(const LoginState& scope, const SlowLog::Entry& entry) {
   return scope.administers() || entry.keyspace == scope.keyspace();
 }
 
-void write_slow_entry(const SlowLog::Entry& entry, Reply& reply) {
+void write_slow_entry(const SlowLog::Entry& entry, ReplyWriter& reply) {
   reply.array(6);
   reply.integer(static_cast<int64_t>(entry.id));
   reply.integer(entry.at.millis() / 1'000);
@@ -260,7 +260,7 @@ void write_slow_entry(const SlowLog::Entry& entry, Reply& reply) {
   reply.field(entry.peer, entry.client_name);
 }
 
-void run_slowlog_get(Client& client, Arguments arguments, Reply& reply) {
+void run_slowlog_get(Client& client, Arguments arguments, ReplyWriter& reply) {
   int64_t wanted = 10;
   if (arguments.size() > 3) {
     return reply.error(kSyntaxError);
@@ -268,7 +268,7 @@ void run_slowlog_get(Client& client, Arguments arguments, Reply& reply) {
   if (arguments.size() == 3 && (!parse_integer(arguments[2], wanted) || wanted < -1)) {
     return reply.error("ERR count should be greater than or equal to -1");
   }
-  const Reply::Savepoint start = reply.mark();
+  const ReplyWriter::Savepoint start = reply.mark();
   int64_t count = 0;
   for (const SlowLog::Entry& entry : client.context().slow_log.entries()) {
     if (count != wanted && !reply.is_full() && is_shown_to(client.scope(), entry)) {
@@ -279,21 +279,21 @@ void run_slowlog_get(Client& client, Arguments arguments, Reply& reply) {
   reply.array_since(start, static_cast<size_t>(count));
 }
 
-void run_slowlog_len(Client& client, Arguments, Reply& reply) {
+void run_slowlog_len(Client& client, Arguments, ReplyWriter& reply) {
   reply.integer(std::ranges::count_if(
       client.context().slow_log.entries(),
       [&client](const SlowLog::Entry& entry) { return is_shown_to(client.scope(), entry); }));
 }
 
-void run_slowlog_reset(Client& client, Arguments, Reply& reply) {
+void run_slowlog_reset(Client& client, Arguments, ReplyWriter& reply) {
   std::erase_if(client.context().slow_log.entries(), [&client](const SlowLog::Entry& entry) {
     return is_shown_to(client.scope(), entry);
   });
   reply.ok();
 }
 
-void run_monitor(Client& client, Arguments, Reply& reply) {
-  Monitors& monitors = client.context().monitors;
+void run_monitor(Client& client, Arguments, ReplyWriter& reply) {
+  MonitorClients& monitors = client.context().monitors;
   if (monitors.size() >= kMonitorsMax && !monitors.contains(client)) {
     return reply.error("BUSY this node already has " + std::to_string(kMonitorsMax) +
                        " MONITOR clients");
@@ -303,7 +303,7 @@ void run_monitor(Client& client, Arguments, Reply& reply) {
 }
 
 template <ImmediateHandler kRun>
-void inspecting(Client& client, Arguments arguments, Reply& reply) {
+void inspecting(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (!may_inspect(client.scope())) {
     return reply.error(kNotKeyspaceAdmin);
   }
@@ -347,7 +347,7 @@ void start_client_pause(Client& client, Arguments arguments, ReplyTicket ticket)
   } else if (millis < 0) {
     target.fail("ERR timeout is negative");
   } else if (millis == 0) {
-    target.finish([](Reply& reply) { reply.ok(); });
+    target.finish([](ReplyWriter& reply) { reply.ok(); });
   } else {
     pause_all_nodes(target, Duration::millis(millis), is_word(mode, "all"));
   }

@@ -53,7 +53,7 @@ class SlowLog {
 };
 
 // The clients of this node that have sent MONITOR.
-class Monitors {
+class MonitorClients {
  public:
   void add(Client& client);
   // Must be called before a client is destroyed.

@@ -43,15 +43,15 @@ void read_setting(Client& client, std::string_view name,
 [[nodiscard]] std::string node_name(uint64_t cluster, NodeId node);
 
 // ---- command_docs.cc ----------------------------------------------------------------------------
-void run_command(Client& client, Arguments arguments, Reply& reply);
-void run_command_count(Client& client, Arguments arguments, Reply& reply);
-void run_command_info(Client& client, Arguments arguments, Reply& reply);
-void run_command_docs(Client& client, Arguments arguments, Reply& reply);
-void run_command_list(Client& client, Arguments arguments, Reply& reply);
-void run_command_getkeys(Client& client, Arguments arguments, Reply& reply);
-void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& reply);
+void run_command(Client& client, Arguments arguments, ReplyWriter& reply);
+void run_command_count(Client& client, Arguments arguments, ReplyWriter& reply);
+void run_command_info(Client& client, Arguments arguments, ReplyWriter& reply);
+void run_command_docs(Client& client, Arguments arguments, ReplyWriter& reply);
+void run_command_list(Client& client, Arguments arguments, ReplyWriter& reply);
+void run_command_getkeys(Client& client, Arguments arguments, ReplyWriter& reply);
+void run_command_getkeysandflags(Client& client, Arguments arguments, ReplyWriter& reply);
 // Implements the HELP subcommand of every command that has one.
-void run_help(Client& client, Arguments arguments, Reply& reply);
+void run_help(Client& client, Arguments arguments, ReplyWriter& reply);
 
 // ---- connections.cc -----------------------------------------------------------------------------
 // Returns this node's lines for a CLIENT LIST that runs on another node. Each client id includes
@@ -73,7 +73,7 @@ void start_client_unpause(Client& client, Arguments arguments, ReplyTicket ticke
 // ---- info.cc ------------------------------------------------------------------------------------
 void start_info(Client& client, Arguments arguments, ReplyTicket ticket);
 void start_memory_stats(Client& client, Arguments arguments, ReplyTicket ticket);
-void run_latency_histogram(Client& client, Arguments arguments, Reply& reply);
+void run_latency_histogram(Client& client, Arguments arguments, ReplyWriter& reply);
 
 // ---- scans.cc -----------------------------------------------------------------------------------
 void start_countkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket);
@@ -81,8 +81,8 @@ void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket
 
 // ---- pubsub/tracking_commands.cc ----------------------------------------------------------------
 void start_client_tracking(Client& client, Arguments arguments, ReplyTicket ticket);
-void run_client_caching(Client& client, Arguments arguments, Reply& reply);
-void run_client_getredir(Client& client, Arguments arguments, Reply& reply);
-void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply);
+void run_client_caching(Client& client, Arguments arguments, ReplyWriter& reply);
+void run_client_getredir(Client& client, Arguments arguments, ReplyWriter& reply);
+void run_client_trackinginfo(Client& client, Arguments arguments, ReplyWriter& reply);
 
 }  // namespace quorate::resp

@@ -30,7 +30,7 @@ Frontend::Frontend(const Dependencies& deps, Options options)
                             size_t count) {
     context_.slow_log.add_batch(client_of(connection), time, commands, count);
   };
-  context_.on_script_calls = [this](const redis::ScriptCalls& calls) {
+  context_.on_script_calls = [this](const redis::ScriptCallCount& calls) {
     const std::array words = {calls.name, calls.subcommand};
     if (CommandTable::Entry* const entry = context_.table.named_by(words)) {
       context_.count_calls(*entry, context_.clock.now(), calls.executed);

@@ -35,11 +35,11 @@ class Frontend {
     uint64_t process = 0;
     bool syncs_writes = true;                          // for WAITAOF
     std::function<ProcessStats()> process_stats = {};  // for INFO; may be empty
-    SetMemoryLimit set_memory_limit = {};              // for CONFIG SET; may be empty
+    SetMemoryLimitCallback set_memory_limit = {};      // for CONFIG SET; may be empty
     // Reports subscribers that were disconnected because they would have missed messages.
     std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
     Backend::OnTimeout on_timeout = {};
-    PutUser put_user = {};           // for ACL SETUSER; may be empty
+    PutUserCallback put_user = {};   // for ACL SETUSER; may be empty
     bool is_always_cluster = false;  // be a Redis Cluster even with one partition
     // If not empty, the port is a Sentinel for masters with these names. Dependencies::commands
     // must then be sentinel_families().

@@ -46,8 +46,8 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
     held_.push_back({{}, std::string(query.body), query, std::move(done)});
     run();
   }
-  state::LocalRead read_here(GroupId group, state::ServiceId service,
-                             state::ReadMode mode) override {
+  state::LocalReadView read_here(GroupId group, state::ServiceId service,
+                                 state::ReadMode mode) override {
     const bool is_copy_enough =
         mode.consistency == state::Consistency::kEventual ||
         (mode.consistency == state::Consistency::kBounded && mode.bound >= kStaleness);

@@ -31,9 +31,9 @@ struct InfoSources {
   Context& context;
   bool is_cluster = false;
   bool has_majority = true;
-  uint16_t port = 0;                                    // the port that the client connected to
-  std::string policy = {};                              // maxmemory-policy; empty if it is unknown
-  std::array<kv::Usage, redis::kDatabases> usage = {};  // indexed by database
+  uint16_t port = 0;        // the port that the client connected to
+  std::string policy = {};  // maxmemory-policy; empty if it is unknown
+  std::array<kv::KeyspaceUsage, redis::kDatabases> usage = {};  // indexed by database
 };
 
 void add_server(const InfoSources& facts, InfoWriter& page) {
@@ -117,7 +117,8 @@ void add_memory(const InfoSources& facts, InfoWriter& page) {
               quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
   }
   uint64_t bytes = 0;
-  std::ranges::for_each(facts.usage, [&bytes](const kv::Usage& each) { bytes += each.bytes; });
+  std::ranges::for_each(facts.usage,
+                        [&bytes](const kv::KeyspaceUsage& each) { bytes += each.bytes; });
   page.line("used_memory_dataset", bytes);
   add_size("maxmemory", facts.context.memory_limit());
   if (!facts.policy.empty()) {
@@ -155,10 +156,10 @@ void add_stats(const InfoSources& facts, InfoWriter& page) {
   page.line("keyspace_hits", facts.context.lookups.hits);
   page.line("keyspace_misses", facts.context.lookups.misses);
   const Subscribers& subscribers = facts.context.subscribers;
-  page.line("pubsub_channels", subscribers.topics(redis::Subscription::kChannel));
-  page.line("pubsub_patterns", subscribers.topics(redis::Subscription::kPattern));
-  page.line("pubsubshard_channels", subscribers.topics(redis::Subscription::kShard));
-  const Tracking::Stats tracked = facts.context.tracking.stats();
+  page.line("pubsub_channels", subscribers.topics(redis::SubscriptionKind::kChannel));
+  page.line("pubsub_patterns", subscribers.topics(redis::SubscriptionKind::kPattern));
+  page.line("pubsubshard_channels", subscribers.topics(redis::SubscriptionKind::kShard));
+  const TrackingTable::Stats tracked = facts.context.tracking.stats();
   page.line("tracking_total_keys", tracked.keys);
   page.line("tracking_total_items", tracked.items);
   page.line("tracking_total_prefixes", tracked.prefixes);
@@ -233,7 +234,7 @@ void add_cluster(const InfoSources& facts, InfoWriter& page) {
 
 void add_keyspace(const InfoSources& facts, InfoWriter& page) {
   for (size_t db = 0; db < facts.usage.size(); ++db) {
-    if (const kv::Usage& usage = facts.usage[db]; usage.keys > 0) {
+    if (const kv::KeyspaceUsage& usage = facts.usage[db]; usage.keys > 0) {
       page.line("db" + std::to_string(db), "keys=" + std::to_string(usage.keys) + ",expires=" +
                                                std::to_string(usage.expiring) + ",avg_ttl=0");
     }
@@ -281,15 +282,15 @@ bool is_wanted(const InfoSection& section, const std::vector<std::string>& words
 
 // An INFO or MEMORY STATS command in progress. It queries the Raft groups for the key counts and
 // the eviction policy, and replies when all responses have arrived.
-struct Info {
+struct PendingInfoCommand {
   ReplyTarget place;
   InfoSources facts;
-  std::function<void(const InfoSources&, Reply&)> write;
+  std::function<void(const InfoSources&, ReplyWriter&)> write;
   size_t awaited = 1;
 
   void arrive() {
     if (--awaited == 0) {
-      place.finish([this](Reply& reply) { write(facts, reply); });
+      place.finish([this](ReplyWriter& reply) { write(facts, reply); });
     }
   }
 };
@@ -297,12 +298,12 @@ struct Info {
 // Collects the data for INFO or MEMORY STATS, and then replies by calling `write`. The key counts
 // are left out if there is no leader, or if the user may not read all keys.
 void reply_with_facts(const ReplyTarget& target, bool counts_keys,
-                      std::function<void(const InfoSources&, Reply&)> write) {
+                      std::function<void(const InfoSources&, ReplyWriter&)> write) {
   Client& client = target.client();
   Context& context = client.context();
   const InfoSources facts{context, context.is_cluster(client.keyspace()),
                           context.has_majority(client.keyspace()), client.connection().port()};
-  const auto info = std::make_shared<Info>(target, facts, std::move(write));
+  const auto info = std::make_shared<PendingInfoCommand>(target, facts, std::move(write));
   counts_keys = counts_keys && facts.has_majority && client.scope().has_grant();
   if (counts_keys) {
     ++info->awaited;
@@ -313,23 +314,23 @@ void reply_with_facts(const ReplyTarget& target, bool counts_keys,
                  });
   }
   counts_keys = counts_keys && client.scope().may(rights::kRead, "");
-  for (redis::Db db = 0; counts_keys && db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 0; counts_keys && db < redis::kDatabases; ++db) {
     ++info->awaited;
     context.kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
-                     [info, db](const Result<kv::Usage>& usage, const auto&) {
-                       info->facts.usage[db] = usage.ok() ? *usage : kv::Usage();
+                     [info, db](const Result<kv::KeyspaceUsage>& usage, const auto&) {
+                       info->facts.usage[db] = usage.ok() ? *usage : kv::KeyspaceUsage();
                        info->arrive();
                      });
   }
   info->arrive();
 }
 
-void write_memory_stats(const InfoSources& facts, Reply& reply) {
+void write_memory_stats(const InfoSources& facts, ReplyWriter& reply) {
   const Context& context = facts.context;
   const ProcessStats stats = context.process_stats ? context.process_stats() : ProcessStats();
   uint64_t keys = 0;
   uint64_t bytes = 0;
-  for (const kv::Usage& usage : facts.usage) {
+  for (const kv::KeyspaceUsage& usage : facts.usage) {
     keys += usage.keys;
     bytes += usage.bytes;
   }
@@ -363,7 +364,7 @@ void collect_latencies(const CommandTable::Entry& entry,
 
 // Writes a cumulative histogram: pairs of microseconds and the number of calls that took at most
 // that long. Empty buckets are left out.
-void write_latencies(const Histogram& seconds, Reply& reply) {
+void write_latencies(const Histogram& seconds, ReplyWriter& reply) {
   constexpr int kFirstBits = 10;  // about a microsecond, in nanoseconds
   std::vector<std::pair<uint64_t, uint64_t>> steps;
   for (int bits = kFirstBits; bits <= Histogram::kValueBits; ++bits) {
@@ -385,7 +386,7 @@ void write_latencies(const Histogram& seconds, Reply& reply) {
 
 }  // namespace
 
-void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
+void run_latency_histogram(Client& client, Arguments arguments, ReplyWriter& reply) {
   CommandTable& table = client.context().table;
   std::vector<const CommandTable::Entry*> found;
   // A repeated name is reported once, because thousands of histograms would block the event loop.
@@ -433,7 +434,7 @@ void start_info(Client& client, Arguments arguments, ReplyTicket ticket) {
     }
   }
   reply_with_facts(place_of(client, ticket), counts_keys,
-                   [sections](const InfoSources& facts, Reply& reply) {
+                   [sections](const InfoSources& facts, ReplyWriter& reply) {
                      InfoWriter page;
                      for (const InfoSection* const section : sections) {
                        page.section(section->title);

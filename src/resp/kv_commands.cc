@@ -13,7 +13,7 @@
 #include "redis/versioned.h"
 #include "resp/families.h"
 #include "resp/reply_target.h"
-#include "resp/txn_arguments.h"
+#include "resp/txn_argument_parser.h"
 
 namespace quorate::resp {
 namespace {
@@ -40,7 +40,7 @@ struct KvArguments {
   uint64_t cost = 1;
   std::optional<std::string_view> after = {};
   std::optional<std::string_view> prefix = {};
-  kv::ValueRange range = {};
+  kv::IndexValueRange range = {};
 
   // Parses the options from position `at` on. `known` has the OptionFlag bits of the allowed
   // options. Returns an error text, or an empty string.
@@ -141,7 +141,7 @@ int64_t staleness_millis(const state::AnswerOrigin& origin) {
 // the last page) and the items. The caller appends the third, which is the staleness of the read.
 template <class Items, class ItemOf>
 void write_item_page(std::string_view resume, const Items& items, bool with_values, ItemOf item_of,
-                     Reply& reply) {
+                     ReplyWriter& reply) {
   reply.array(3);
   reply.bulk(resume);
   reply.array(items.size());
@@ -158,7 +158,7 @@ auto finish_with(Client& client, ReplyTicket ticket, Write write_reply) {
   return [place = place_of(client, ticket), write_reply](const auto& answer,
                                                          const state::AnswerOrigin& origin) {
     place.report_if_timed_out(answer, origin);
-    place.finish([&](Reply& reply) {
+    place.finish([&](ReplyWriter& reply) {
       if (!answer.ok()) {
         write_refusal(answer.status(), reply);
       } else if constexpr (requires { write_reply(*answer, origin, reply); }) {
@@ -171,16 +171,16 @@ auto finish_with(Client& client, ReplyTicket ticket, Write write_reply) {
 }
 
 // A command, and the keys that it names.
-struct KeyedCommand {
+struct CommandWithKeys {
   const redis::Command& row;
   Arguments arguments;
   redis::KeyUses uses = {};
   std::vector<std::string_view> keys = {};
 };
 
-using SendKeyed = AcceptResult (*)(Client& client, const KeyedCommand& command);
+using SendKeyed = AcceptResult (*)(Client& client, const CommandWithKeys& command);
 
-std::optional<ReplyTicket> begin_keyed_write(Client& client, const KeyedCommand& command) {
+std::optional<ReplyTicket> begin_keyed_write(Client& client, const CommandWithKeys& command) {
   size_t bytes = 0;
   for (const std::string_view word : command.arguments) {
     bytes += word.size();
@@ -188,12 +188,14 @@ std::optional<ReplyTicket> begin_keyed_write(Client& client, const KeyedCommand&
   return client.begin_write(client.database(), command.keys, bytes);
 }
 
-kv::Expiration lifetime_from(const redis::Ttl& ttl) {
+kv::Expiration lifetime_from(const redis::RequestedTtl& ttl) {
   switch (ttl.kind) {
-    case redis::Ttl::Kind::kNone: break;
-    case redis::Ttl::Kind::kKeep: return kv::Expiration::keep();
-    case redis::Ttl::Kind::kRelative: return kv::Expiration::lasting(Duration::millis(ttl.millis));
-    case redis::Ttl::Kind::kAbsolute: return kv::Expiration::until(Stamp::from_millis(ttl.millis));
+    case redis::RequestedTtl::Kind::kNone: break;
+    case redis::RequestedTtl::Kind::kKeep: return kv::Expiration::keep();
+    case redis::RequestedTtl::Kind::kRelative:
+      return kv::Expiration::lasting(Duration::millis(ttl.millis));
+    case redis::RequestedTtl::Kind::kAbsolute:
+      return kv::Expiration::until(Stamp::from_millis(ttl.millis));
   }
   return {};
 }
@@ -204,7 +206,7 @@ kv::Expiration lifetime_from(const redis::Ttl& ttl) {
 // and the fence, because it may have to be resent. The group only recognizes a client's retry if it
 // has the RESP version of the first attempt, so a rejected retry is resent with the other version
 // (see may_have_other_protocol()).
-struct KeyedRun {
+struct PendingKvCommand {
   ReplyTarget place;
   GroupId group;
   kv::RedisBatch run;
@@ -214,11 +216,11 @@ struct KeyedRun {
   bool uses_other_protocol = false;
 };
 
-void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
-  KeyedRun& sent = *keyed;
+void propose_keyed(std::unique_ptr<PendingKvCommand> keyed) {
+  PendingKvCommand& sent = *keyed;
   sent.place.client().context().kv.run(
       sent.group, sent.run, sent.options,
-      [keyed = std::move(keyed)](const Result<kv::BatchResult>& ran,
+      [keyed = std::move(keyed)](const Result<kv::RedisBatchResult>& ran,
                                  const state::AnswerOrigin& origin) mutable {
         keyed->place.report_if_timed_out(ran, origin);
         if (may_have_other_protocol(keyed->options, ran.status()) &&
@@ -231,7 +233,7 @@ void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
           keyed->place.client().context().tracking.note_write(
               keyed->place.connection->id(), {keyed->group, ran->first_revision, ran->revision});
         }
-        keyed->place.finish([&](Reply& reply) {
+        keyed->place.finish([&](ReplyWriter& reply) {
           if (!ran.ok()) {
             write_refusal(ran.status(), reply);
           } else if (keyed->uses_other_protocol) {
@@ -244,7 +246,7 @@ void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
 }
 
 // Sends the command to its group in a request of its own, without batching it with others.
-AcceptResult send_as_run(Client& client, const KeyedCommand& command) {
+AcceptResult send_as_run(Client& client, const CommandWithKeys& command) {
   Route route;
   if (!client.add_route(command.row, command.arguments, route)) {
     return client.refuse("ERR the keys are in several groups: give them the same {tag}");
@@ -254,12 +256,12 @@ AcceptResult send_as_run(Client& client, const KeyedCommand& command) {
     return AcceptResult::kLater;
   }
   client.track_reads(command.row, command.uses);
-  auto keyed =
-      std::make_unique<KeyedRun>(place_of(client, *ticket), route.group,
-                                 kv::RedisBatch{.keyspace = client.keyspace(),
-                                                .db = client.scope().db(),
-                                                .is_resp3 = client.connection().protocol() == 3},
-                                 client.write_options());
+  auto keyed = std::make_unique<PendingKvCommand>(
+      place_of(client, *ticket), route.group,
+      kv::RedisBatch{.keyspace = client.keyspace(),
+                     .db = client.scope().db(),
+                     .is_resp3 = client.connection().protocol() == 3},
+      client.write_options());
   keyed->run.level = client.context().active_level();
   // Use the canonical command name. The group only recognizes a retry under ONCE if its bytes are
   // the same, and the client may spell the name in another case.
@@ -276,7 +278,7 @@ AcceptResult send_as_run(Client& client, const KeyedCommand& command) {
 // ---- reads --------------------------------------------------------------------------------------
 
 // KV.GET key [NOVALUE]
-AcceptResult send_get(Client& client, const KeyedCommand& command) {
+AcceptResult send_get(Client& client, const CommandWithKeys& command) {
   redis::KvOptions options;
   const std::string error =
       redis::parse_kv_options(command.arguments, 2, redis::KvOptions::kNoValue, options);
@@ -293,11 +295,11 @@ AcceptResult send_get(Client& client, const KeyedCommand& command) {
       [place = place_of(client, *ticket), with_value = options.with_value](
           const Result<kv::GetResult>& found, const state::AnswerOrigin& origin) {
         place.report_if_timed_out(found, origin);
-        place.finish([&](Reply& reply) {
+        place.finish([&](ReplyWriter& reply) {
           if (!found.ok() && found.status().reason() != Reason::kNoSuchKey) {
             return write_refusal(found.status(), reply);
           }
-          const redis::Key key = found.ok() ? found->item.as_redis_key() : redis::Key();
+          const redis::KeyEntry key = found.ok() ? found->item.as_redis_key() : redis::KeyEntry();
           redis::write_kv_get_reply(key, with_value, staleness_millis(origin), reply);
         });
       });
@@ -305,14 +307,14 @@ AcceptResult send_get(Client& client, const KeyedCommand& command) {
 }
 
 // KV.MGET key [key ...]
-AcceptResult send_get_many(Client& client, const KeyedCommand& command) {
+AcceptResult send_get_many(Client& client, const CommandWithKeys& command) {
   const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
   client.track_reads(command.row, command.uses);
   const auto write = [](const kv::GetManyResult& found, const state::AnswerOrigin& origin,
-                        Reply& reply) {
+                        ReplyWriter& reply) {
     reply.array(found.items.size());
     for (const kv::Item& item : found.items) {
       redis::write_kv_get_reply(item.as_redis_key(), true, staleness_millis(origin), reply);
@@ -329,14 +331,15 @@ template <class Verb>
 using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::DoneOf<Verb>);
 
 template <class Verb>
-AcceptResult send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
+AcceptResult send_batch(Client& client, const CommandWithKeys& command, const Verb& batch,
                         SendBatch<Verb> send) {
   // CLIENT TRACKING with NOLOOP recognizes the client's own writes by their revisions. Only
   // kv::RedisBatch, the request for general Redis commands, reports revisions, so send the batch as
   // an ImmediateHandler. All keys must then be in one group. An idempotency key (ONCE) is not
   // allowed: a retry on a connection without NOLOOP would not be sent as an ImmediateHandler, so
   // the group would not recognize it as the same request.
-  const Tracker* const tracker = client.context().tracking.find(client.connection().id());
+  const ClientTrackingState* const tracker =
+      client.context().tracking.find(client.connection().id());
   if (tracker != nullptr && tracker->options().is_noloop) {
     if (Route route; !client.write_options().key.none() ||
                      !client.add_route(command.row, command.arguments, route)) {
@@ -350,7 +353,7 @@ AcceptResult send_batch(Client& client, const KeyedCommand& command, const Verb&
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
-  const auto write = [](const typename Verb::Answer& answer, Reply& reply) {
+  const auto write = [](const typename Verb::Answer& answer, ReplyWriter& reply) {
     reply.integer(static_cast<int64_t>(answer.count));
   };
   (client.context().kv.*send)(batch, client.write_options(), finish_with(client, *ticket, write));
@@ -358,14 +361,14 @@ AcceptResult send_batch(Client& client, const KeyedCommand& command, const Verb&
 }
 
 // KV.MPUT count key value [key value ...] [options]
-AcceptResult send_put_many(Client& client, const KeyedCommand& command) {
+AcceptResult send_put_many(Client& client, const CommandWithKeys& command) {
   Arguments pairs;
   redis::KvOptions options;
   if (const std::string error = redis::parse_kv_mput(command.arguments, pairs, options);
       !error.empty()) {
     return client.refuse(error);
   }
-  kv::PutMany batch{client.database(), options.condition.kind == kv::Condition::Kind::kAbsent};
+  kv::PutMany batch{client.database(), options.condition.kind == kv::WriteCondition::Kind::kAbsent};
   for (size_t at = 0; at < pairs.size(); at += 2) {
     batch.items.push_back({pairs[at], pairs[at + 1], lifetime_from(options.ttl)});
   }
@@ -373,14 +376,14 @@ AcceptResult send_put_many(Client& client, const KeyedCommand& command) {
 }
 
 // KV.MDEL key [key ...]
-AcceptResult send_delete_many(Client& client, const KeyedCommand& command) {
+AcceptResult send_delete_many(Client& client, const CommandWithKeys& command) {
   return send_batch(client, command, kv::DeleteMany{client.database(), command.keys},
                     &kv::Api::delete_many);
 }
 
 // KV.MTOUCH milliseconds|PERSIST key [key ...]
-AcceptResult send_touch_many(Client& client, const KeyedCommand& command) {
-  redis::Ttl ttl;
+AcceptResult send_touch_many(Client& client, const CommandWithKeys& command) {
+  redis::RequestedTtl ttl;
   if (const std::string error = redis::parse_kv_mtouch(command.arguments, ttl); !error.empty()) {
     return client.refuse(error);
   }
@@ -393,7 +396,7 @@ AcceptResult send_touch_many(Client& client, const KeyedCommand& command) {
 
 template <SendKeyed kSend>
 AcceptResult check_and_send(Client& client, Arguments arguments) {
-  KeyedCommand command{*redis::find_command(arguments[0]), arguments};
+  CommandWithKeys command{*redis::find_command(arguments[0]), arguments};
   command.row.add_keys(arguments, command.uses);
   std::string error = redis::check_kv_keys(command.uses);
   if (error.empty()) {
@@ -424,7 +427,7 @@ CommandSpec keyed_row(std::string_view name) {
 // KV.USE keyspace
 void start_use(Client& client, Arguments arguments, ReplyTicket ticket) {
   auto done = [place = place_of(client, ticket)](const Status& status) {
-    place.finish([&](Reply& reply) {
+    place.finish([&](ReplyWriter& reply) {
       if (status.ok()) {
         reply.ok();
       } else {
@@ -485,7 +488,7 @@ AcceptResult scan(Client& client, Arguments arguments) {
       query, client.read_options(),
       finish_with(client, *ticket,
                   [bare = words.is_bare](const kv::ScanPage& page,
-                                         const state::AnswerOrigin& origin, Reply& reply) {
+                                         const state::AnswerOrigin& origin, ReplyWriter& reply) {
                     write_item_page(
                         page.resume, page.items, !bare, [](const kv::Item& item) { return item; },
                         reply);
@@ -502,7 +505,7 @@ AcceptResult find(Client& client, Arguments arguments) {
   if (!error.empty()) {
     return client.refuse(error);
   }
-  const Result<kv::FindBounds> bounds = kv::bounds_of(words.range);
+  const Result<kv::IndexScanRange> bounds = kv::bounds_of(words.range);
   if (!bounds.ok()) {
     return client.refuse("ERR " + bounds.status().message());
   }
@@ -523,7 +526,7 @@ AcceptResult find(Client& client, Arguments arguments) {
       client.read_options(),
       finish_with(client, *ticket,
                   [bare = words.is_bare](const kv::FindResult& hits,
-                                         const state::AnswerOrigin& origin, Reply& reply) {
+                                         const state::AnswerOrigin& origin, ReplyWriter& reply) {
                     const auto item_of = [](const kv::IndexHit& hit) {
                       kv::Item item = hit.item;
                       item.key = hit.key();
@@ -537,7 +540,7 @@ AcceptResult find(Client& client, Arguments arguments) {
 
 // ---- indexes ------------------------------------------------------------------------------------
 
-constexpr auto write_changed = [](const kv::AdminResult& settled, Reply& reply) {
+constexpr auto write_changed = [](const kv::AdminResult& settled, ReplyWriter& reply) {
   reply.integer(settled.steps > 0 ? 1 : 0);
 };
 
@@ -582,7 +585,7 @@ AcceptResult indexes(Client& client, Arguments) {
   }
   client.context().kv.indexes(
       {.keyspace = client.database()}, client.read_options(),
-      finish_with(client, *ticket, [](const kv::IndexList& list, Reply& reply) {
+      finish_with(client, *ticket, [](const kv::IndexList& list, ReplyWriter& reply) {
         reply.array(list.indexes.size());
         for (const kv::IndexList::Index& index : list.indexes) {
           reply.map(5);
@@ -603,10 +606,10 @@ AcceptResult txn(Client& client, Arguments arguments) {
   if (client.connection().in_flight() > 0) {
     return AcceptResult::kLater;
   }
-  const auto words = std::make_shared<TxnArguments>();
+  const auto words = std::make_shared<TxnArgumentParser>();
   std::string error = words->read(arguments.subspan(1));
   Route route;
-  for (const TxnArguments::TxnCommand& step : words->steps()) {
+  for (const TxnArgumentParser::TxnCommand& step : words->steps()) {
     if (error.empty()) {
       if (client.add_route(*step.command, step.arguments, route)) {
         error = client.command_error(*step.command, step.arguments);
@@ -623,26 +626,27 @@ AcceptResult txn(Client& client, Arguments arguments) {
   }
   const kv::RedisBatch run = words->run();
   // A transaction that only reads stays out of the log, or a reader could occupy every replica.
-  const bool writes = std::ranges::any_of(words->steps(), [](const TxnArguments::TxnCommand& step) {
-    return (step.command->flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
-  });
+  const bool writes =
+      std::ranges::any_of(words->steps(), [](const TxnArgumentParser::TxnCommand& step) {
+        return (step.command->flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
+      });
   client.start(route.group,
                {.commands = std::string(run.commands),
                 .slot = route.slot,
                 .writes = writes,
                 .has_speculative = run.is_speculative,
                 .run = run},
-               [&client, ticket = *client.begin_exclusive(), words](const Status& status,
-                                                                    const kv::BatchResult& ran) {
-                 client.finish(ticket, status, OnUnanswered::kReplyWithError,
-                               [&](Reply& reply) { TxnArguments::write(ran, reply); });
+               [&client, ticket = *client.begin_exclusive(), words](
+                   const Status& status, const kv::RedisBatchResult& ran) {
+                 client.finish(ticket, status, NoResponsePolicy::kReplyWithError,
+                               [&](ReplyWriter& reply) { TxnArgumentParser::write(ran, reply); });
                });
   return AcceptResult::kYes;
 }
 
 // ---- KV.LIMIT -----------------------------------------------------------------------------------
 
-void write_limit_result(const kv::RateLimitResult& rated, Reply& reply) {
+void write_limit_result(const kv::RateLimitResult& rated, ReplyWriter& reply) {
   reply.map(4);
   reply.field("allowed", rated.allowed ? 1 : 0);
   reply.field("tokens_left", rated.tokens_left);
@@ -723,7 +727,7 @@ class WatchSink final : public kv::Watches::Sink {
   void on_start() override {
     is_begun_ = true;
     if (const std::shared_ptr<Connection> connection = connection_.lock()) {
-      connection->finish(ticket_, [this](Reply& reply) {
+      connection->finish(ticket_, [this](ReplyWriter& reply) {
         reply.array(2);
         reply.bulk("ready");
         reply.bulk(cursor());
@@ -735,7 +739,7 @@ class WatchSink final : public kv::Watches::Sink {
     has_sent_change_ = true;
     const std::shared_ptr<Connection> connection = open_connection();
     const bool is_large = change.value.size() + change.previous.size() >= kSharedBytesMin;
-    push([&](Reply& reply) {
+    push([&](ReplyWriter& reply) {
       reply.push(change.type == redis::Type::kString ? 7 : 9);
       reply.bulk(name_of(change.kind));
       reply.bulk(cursor());
@@ -751,7 +755,7 @@ class WatchSink final : public kv::Watches::Sink {
   // client's cursor past changes that did not match, and shows that the node is still alive.
   void on_heartbeat() override {
     if (!std::exchange(has_sent_change_, false)) {
-      push([this](Reply& reply) {
+      push([this](ReplyWriter& reply) {
         reply.push(2);
         reply.bulk("progress");
         reply.bulk(cursor());
@@ -765,9 +769,9 @@ class WatchSink final : public kv::Watches::Sink {
       return;
     }
     if (!is_begun_) {
-      connection->finish(ticket_, [&](Reply& reply) { write_refusal(status, reply); });
+      connection->finish(ticket_, [&](ReplyWriter& reply) { write_refusal(status, reply); });
     } else {
-      connection->push([&](Reply& reply) { write_end(status, reply); });
+      connection->push([&](ReplyWriter& reply) { write_end(status, reply); });
     }
     client_of(*connection).key_watch = 0;
   }
@@ -787,7 +791,7 @@ class WatchSink final : public kv::Watches::Sink {
     }
   }
 
-  static void write_if(bool exists, std::string_view value, Reply& reply) {
+  static void write_if(bool exists, std::string_view value, ReplyWriter& reply) {
     if (exists) {
       reply.bulk(value);
     } else {
@@ -807,13 +811,13 @@ class WatchSink final : public kv::Watches::Sink {
     const auto bytes = std::make_shared<std::string>();
     bytes->reserve(change.key.size() + change.value.size() + change.previous.size() +
                    kFramingBytes);
-    Reply reply(*bytes, connection.protocol());
+    ReplyWriter reply(*bytes, connection.protocol());
     write_change(change, reply);
     known = bytes;
     return bytes;
   }
   // Writes the fields that follow the cursor in an event. They are the same for all watchers.
-  static void write_change(const kv::Change& change, Reply& reply) {
+  static void write_change(const kv::Change& change, ReplyWriter& reply) {
     const bool is_collection = change.type != redis::Type::kString;
     reply.bulk(change.key);
     write_if(change.kind == kv::Change::Kind::kPut && !is_collection, change.value, reply);
@@ -825,7 +829,7 @@ class WatchSink final : public kv::Watches::Sink {
       reply.integer(static_cast<int64_t>(change.count));
     }
   }
-  static void write_end(const Status& status, Reply& reply) {
+  static void write_end(const Status& status, ReplyWriter& reply) {
     if (reply.protocol() == 3) {  // a plain error would look like the reply to a command
       reply.push(2);
       reply.bulk("error");
@@ -848,7 +852,7 @@ void start_kv_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
     error = "ERR this connection already has a watch; end it with KV.UNWATCH";
   }
   if (!error.empty()) {
-    return client.connection().finish(ticket, [&](Reply& reply) { reply.error(error); });
+    return client.connection().finish(ticket, [&](ReplyWriter& reply) { reply.error(error); });
   }
   kv::Watches& watches = client.context().key_watches;
   const auto sink = std::make_shared<WatchSink>(client.connection(), ticket);
@@ -861,7 +865,7 @@ void start_kv_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
   client.key_watch = sink->is_over() ? 0 : id;  // start() may already have ended it
 }
 
-void run_kv_unwatch(Client& client, Arguments, Reply& reply) {
+void run_kv_unwatch(Client& client, Arguments, ReplyWriter& reply) {
   client.end_key_watch();
   reply.ok();
 }

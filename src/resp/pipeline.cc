@@ -29,7 +29,7 @@ constexpr Duration kClockCheckTimeout = Duration::seconds(5);
 bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
 
 // True if the client may not write any key of its keyspace.
-bool is_reader(const ClientScope& scope) {
+bool is_reader(const LoginState& scope) {
   if (scope.caller() == nullptr || scope.may(rights::kWrite, "")) {
     return false;
   }
@@ -53,7 +53,7 @@ bool runs_lua(std::string_view commands) {
 
 }  // namespace
 
-void Batch::add(const redis::Command& command, Arguments arguments) {
+void CommandBatch::add(const redis::Command& command, Arguments arguments) {
   redis::append_command(arguments, commands);
   // Replicas might compute different results for a kSpeculative command: a script, or a geo
   // command, which depends on the machine's libm. If the batch writes, only the leader runs it, and
@@ -116,7 +116,7 @@ bool Pipeline::flush() {
   return true;
 }
 
-void Pipeline::start(Batch batch) {
+void Pipeline::start(CommandBatch batch) {
   ASSERT(batch.done && batch.tickets.empty());
   if (state_ != State::kIdle) {
     started_.push_back(std::move(batch));
@@ -233,8 +233,8 @@ void Pipeline::send() {
   run.client = run.is_speculative && !is_once ? connection_.peer() : std::string_view();
   run.user = run.is_speculative && options.caller ? options.caller->name() : std::string_view();
   run.access = backend_.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
-  auto done = [this, owner = connection_.shared_from_this()](const Result<kv::BatchResult>& ran,
-                                                             const state::AnswerOrigin&) {
+  auto done = [this, owner = connection_.shared_from_this()](
+                  const Result<kv::RedisBatchResult>& ran, const state::AnswerOrigin&) {
     if (ran.ok()) {
       on_answer(*ran);
     } else {
@@ -271,7 +271,7 @@ bool Pipeline::send_as_put(SessionId session) {
                          report_if_slow(1);
                          note_write(written->revision, written->revision);
                          connection_.finish(sent_.tickets.front(),
-                                            [](Reply& reply) { reply.ok(); });
+                                            [](ReplyWriter& reply) { reply.ok(); });
                          end_batch(written.status(), {});
                        });
   return true;
@@ -294,14 +294,14 @@ void Pipeline::note_write(Revision first, Revision last) {
   }
 }
 
-void Pipeline::note_script_calls(const kv::BatchResult& ran) {
+void Pipeline::note_script_calls(const kv::RedisBatchResult& ran) {
   const auto audit = [this](std::string_view name, std::string_view outcome) {
     scope_.audit(std::string(name) + " " + scope_.keyspace_name() + " in a script", outcome);
   };
   for (const std::string_view name : ran.destructive) {
     audit(name, "asked");
   }
-  for (const redis::ScriptCalls& calls : ran.script_calls) {
+  for (const redis::ScriptCallCount& calls : ran.script_calls) {
     if (calls.denied > 0) {
       audit(calls.name, "403");  // the script may have hidden the error with pcall
     }
@@ -311,15 +311,15 @@ void Pipeline::note_script_calls(const kv::BatchResult& ran) {
   }
 }
 
-void Pipeline::on_answer(const kv::BatchResult& ran) {
+void Pipeline::on_answer(const kv::RedisBatchResult& ran) {
   ASSERT(state_ == State::kSent && deadline_ != Instant::never());
   note_write(ran.first_revision, ran.revision);
   note_script_calls(ran);
-  if (sent_.is_probe && ran.end == kv::BatchResult::Outcome::kWrites) {
+  if (sent_.is_probe && ran.end == kv::RedisBatchResult::Outcome::kWrites) {
     return end_batch(Status(), ran);
   }
-  const bool needs_log =
-      ran.end == kv::BatchResult::Outcome::kWrites || ran.end == kv::BatchResult::Outcome::kTooLong;
+  const bool needs_log = ran.end == kv::RedisBatchResult::Outcome::kWrites ||
+                         ran.end == kv::RedisBatchResult::Outcome::kTooLong;
   if (needs_log && ran.sizes.empty()) {
     // A read-only query stops at a command that needs to write or takes too long. Here that was the
     // first command, so resend the batch as a write. Mark a slow read as speculative: the leader
@@ -327,7 +327,7 @@ void Pipeline::on_answer(const kv::BatchResult& ran) {
     // commands are the exception, because a speculative pop could not be put back.
     sent_.writes = true;
     sent_.has_speculative =
-        sent_.has_speculative || (ran.end == kv::BatchResult::Outcome::kTooLong &&
+        sent_.has_speculative || (ran.end == kv::RedisBatchResult::Outcome::kTooLong &&
                                   sent_.run.kind != kv::RedisBatch::Kind::kBlocking);
     // Each attempt scans the arguments several times, so a large batch yields to others first.
     if (sent_.commands.size() > kRunBytesMax) {
@@ -340,7 +340,7 @@ void Pipeline::on_answer(const kv::BatchResult& ran) {
   if (uses_other_protocol_) {
     ASSERT(sent_.tickets.empty(), "a command with ONCE must be sent alone");
     const std::string replies = convert_replies(ran.replies, connection_.protocol());
-    kv::BatchResult converted = ran;
+    kv::RedisBatchResult converted = ran;
     converted.replies = replies;
     return end_batch(Status(), converted);
   }
@@ -373,13 +373,14 @@ void Pipeline::report_if_slow(size_t count) {
 }
 
 // Writes the replies, and removes their commands from the batch.
-void Pipeline::deliver(const kv::BatchResult& ran) {
+void Pipeline::deliver(const kv::RedisBatchResult& ran) {
   const size_t count = std::min(ran.sizes.size(), sent_.tickets.size());
   std::string_view replies = ran.replies;
   for (size_t at = 0; at < count; ++at) {
     const std::string_view bytes = replies.substr(0, ran.sizes[at]);
     replies.remove_prefix(bytes.size());
-    connection_.finish(sent_.tickets[at], [&](Reply& reply) { append_part(bytes, reply.out()); });
+    connection_.finish(sent_.tickets[at],
+                       [&](ReplyWriter& reply) { append_part(bytes, reply.out()); });
   }
   sent_.tickets.erase(sent_.tickets.begin(), sent_.tickets.begin() + static_cast<ptrdiff_t>(count));
   if (!sent_.tickets.empty()) {
@@ -401,7 +402,7 @@ bool is_timeout_conclusive(const Caller* caller, RequestKind subject) {
          (caller == nullptr || std::ranges::any_of(caller->grants(), allows_writes));
 }
 
-void report_failure(Backend& backend, const ClientScope& scope, const FailedRequest& request,
+void report_failure(Backend& backend, const LoginState& scope, const FailedRequest& request,
                     const Status& status) {
   if (row_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
       backend.on_timeout) {
@@ -440,16 +441,16 @@ void Pipeline::on_failure(const Status& status) {
     next_ = {};
   }
   for (const ReplyTicket ticket : sent_.tickets) {
-    connection_.finish(ticket, [&](Reply& reply) { write_failure(status, reply); });
+    connection_.finish(ticket, [&](ReplyWriter& reply) { write_failure(status, reply); });
   }
   end_batch(status, {});
 }
 
-void Pipeline::end_batch(const Status& status, const kv::BatchResult& ran) {
+void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& ran) {
   ASSERT(state_ == State::kSent);
   state_ = State::kIdle;
   if (sent_.done) {
-    Batch ended = std::exchange(sent_, {});  // the callback may start another batch
+    CommandBatch ended = std::exchange(sent_, {});  // the callback may start another batch
     ended.done(status, ran);
   } else {
     sent_.tickets.clear();
@@ -460,7 +461,7 @@ void Pipeline::end_batch(const Status& status, const kv::BatchResult& ran) {
     flush();
   }
   if (state_ == State::kIdle && !started_.empty()) {
-    Batch next = std::move(started_.front());
+    CommandBatch next = std::move(started_.front());
     started_.erase(started_.begin());
     start(std::move(next));
   }
@@ -479,7 +480,7 @@ bool is_unanswered(const Status& status) {
 std::string convert_replies(std::string_view replies, int protocol) {
   constexpr size_t kVerbatimPrefixBytes = 4;  // "txt:"
   std::string out;
-  Reply reply(out, protocol);
+  ReplyWriter reply(out, protocol);
   const auto consume = [&replies](size_t bytes) {
     const std::string_view part = replies.substr(0, bytes);
     replies.remove_prefix(std::min(part.size() + 2, replies.size()));

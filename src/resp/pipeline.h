@@ -41,8 +41,8 @@ struct Route {
 };
 
 // Redis commands that are sent to a group together, as one kv::RedisBatch.
-struct Batch {
-  using Done = UniqueFunction<void(const Status&, const kv::BatchResult&)>;
+struct CommandBatch {
+  using Done = UniqueFunction<void(const Status&, const kv::RedisBatchResult&)>;
 
   void add(const redis::Command& command, Arguments arguments);
 
@@ -55,7 +55,7 @@ struct Batch {
   // Set only for a batch that Pipeline::add() has collected.
   std::vector<ReplyTicket> tickets = {};
   Instant permitted_at =
-      {};  // ClientScope::checked_at() when the first of these commands was accepted
+      {};  // LoginState::checked_at() when the first of these commands was accepted
   // Receives the result of a batch that was passed to Pipeline::start(). The callback must own the
   // data that `run` and `options` point to.
   Done done = {};
@@ -70,8 +70,8 @@ struct Batch {
 
 class Pipeline {
  public:
-  // The connection must own the Pipeline and the ClientScope.
-  Pipeline(Backend& backend, Connection& connection, ClientScope& scope, GroupId group)
+  // The connection must own the Pipeline and the LoginState.
+  Pipeline(Backend& backend, Connection& connection, LoginState& scope, GroupId group)
       : backend_(backend), connection_(connection), scope_(scope), group_(group) {}
 
   // Adds a command to the batch that flush() sends next. REQUIRES: has_room().
@@ -81,7 +81,7 @@ class Pipeline {
   bool flush();
   // Sends `batch` without merging it with other commands. If the pipeline is busy, `batch` is
   // queued.
-  void start(Batch batch);
+  void start(CommandBatch batch);
 
   [[nodiscard]] bool has_room(const redis::Command& command, Arguments arguments,
                               uint16_t slot) const;
@@ -101,25 +101,25 @@ class Pipeline {
   [[nodiscard]] bool send_as_put(SessionId session);
   void send_later(Duration pause);
   void note_write(Revision first, Revision last);
-  void note_script_calls(const kv::BatchResult& ran);
-  void on_answer(const kv::BatchResult& ran);
+  void note_script_calls(const kv::RedisBatchResult& ran);
+  void on_answer(const kv::RedisBatchResult& ran);
   void report_if_slow(size_t count);
   void on_failure(const Status& status);
-  void deliver(const kv::BatchResult& ran);
-  void end_batch(const Status& status, const kv::BatchResult& ran);
+  void deliver(const kv::RedisBatchResult& ran);
+  void end_batch(const Status& status, const kv::RedisBatchResult& ran);
 
   Backend& backend_;
   Connection& connection_;
-  ClientScope& scope_;
+  LoginState& scope_;
   const GroupId group_;
 
   State state_ = State::kIdle;
-  Batch sent_;
-  Batch next_;
-  std::vector<Batch> started_;  // batches from start() that wait until sent_ is answered
+  CommandBatch sent_;
+  CommandBatch next_;
+  std::vector<CommandBatch> started_;  // batches from start() that wait until sent_ is answered
   int64_t retries_ = 0;
   uint64_t revocations_ =
-      0;              // ClientScope::revocations() at the first attempt of a batch from start()
+      0;              // LoginState::revocations() at the first attempt of a batch from start()
   Instant deadline_;  // when to stop retrying; never() before the first attempt
   bool uses_other_protocol_ = false;  // sent_ is being retried with the other RESP version
 };
@@ -135,7 +135,7 @@ struct FailedRequest {
   RequestKind subject = RequestKind::kKeys;
 };
 // Calls Backend::on_timeout if the request has failed for a temporary cause.
-void report_failure(Backend& backend, const ClientScope& scope, const FailedRequest& request,
+void report_failure(Backend& backend, const LoginState& scope, const FailedRequest& request,
                     const Status& status);
 
 // True if the status means that the cluster gave no definite answer to a request, for example

@@ -144,7 +144,8 @@ TEST_F(PipelineTest, a_batch_is_sent_only_after_the_previous_batch_completes) {
   groups_.holds = true;
   std::string replies;
   for (const std::string_view step : {"1", "10"}) {
-    Batch batch{.done = [&](const Status&, const kv::BatchResult& ran) { replies += ran.replies; }};
+    CommandBatch batch{
+        .done = [&](const Status&, const kv::RedisBatchResult& ran) { replies += ran.replies; }};
     batch.add(*redis::find_command("incrby"),
               std::vector<std::string_view>{"incrby", "{t}n", step});
     pipeline_.start(std::move(batch));

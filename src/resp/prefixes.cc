@@ -15,7 +15,7 @@ constexpr size_t kOnceIdBytesMax = 256;
 constexpr uint64_t kOnceAgeMillisMax = 24 * 3'600 * 1'000;
 
 bool is_on_keys(const CommandSpec& row) {
-  return row.action.is_in_machine() || row.action.routing == Routing::kConcurrent;
+  return row.action.is_in_machine() || row.action.routing == ExecutionKind::kConcurrent;
 }
 
 // True if the command accepts the prefix ONCE, which is only useful for writes. After FENCE, even a
@@ -142,15 +142,15 @@ constexpr CommandSpec kPrefixCommands[] = {
     {"once", -3, kWrite | kNoMulti | kFencedToo, 0, 0, 0, "generic", "0.1.0",
      "Executes a command at most once for each id: ONCE id [AGE milliseconds since the first "
      "attempt] command.",
-     Dispatch(Routing::kPrefix, run_once)},
+     DispatchSpec(ExecutionKind::kPrefix, run_once)},
     {"fence", -4, kWrite | kNoMulti | kNotQueued, 0, 0, 0, "generic", "0.1.0",
      "Executes a command unless a later holder of the lock has written: FENCE lock token "
      "[DOMAIN n] command. In a MULTI, the command must be EXEC.",
-     Dispatch(Routing::kPrefix, run_fence)},
+     DispatchSpec(ExecutionKind::kPrefix, run_fence)},
     {"read", -3, kReadOnly | kNoMulti, 0, 0, 0, "generic", "0.1.0",
      "Executes a read at a consistency level: LINEARIZABLE, FOLLOWER, BOUNDED milliseconds or "
      "EVENTUAL.",
-     Dispatch(Routing::kPrefix, run_read)},
+     DispatchSpec(ExecutionKind::kPrefix, run_read)},
 };
 
 }  // namespace

@@ -21,10 +21,10 @@ struct ReplyTarget {
     connection->finish(ticket, std::forward<Write>(write));
   }
   void fail(std::string_view error) const {
-    finish([error](Reply& reply) { reply.error(error); });
+    finish([error](ReplyWriter& reply) { reply.error(error); });
   }
   void fail(const Status& status) const {
-    finish([&status](Reply& reply) { write_failure(status, reply); });
+    finish([&status](ReplyWriter& reply) { write_failure(status, reply); });
   }
   // Lets a failure count for the node's readiness. Call it before finish() with the result of each
   // read that does not block. The node itself reports ordinary writes.

@@ -18,11 +18,11 @@ namespace {
 constexpr uint64_t kScanWorkPerTurn = 8 * 1024 * 1024;
 constexpr uint64_t kScanWorkPerKey = 512;
 
-// ---- KeyScan ------------------------------------------------------------------------------------
+// ---- KeyScanner ---------------------------------------------------------------------------------
 
 // Reads the keys of some groups page by page, one group after the other. A key that exists during
 // the whole scan is seen exactly once.
-class KeyScan : public std::enable_shared_from_this<KeyScan> {
+class KeyScanner : public std::enable_shared_from_this<KeyScanner> {
  public:
   struct ScanPlan {
     kv::KeyspaceId keyspace = {};
@@ -35,7 +35,7 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
   };
   // Returning false ends the scan. The views in the page are only valid during the call.
   using OnPage = UniqueFunction<bool(GroupId, const kv::ScanPage&)>;
-  using WriteReply = UniqueFunction<void(Reply&)>;
+  using WriteReply = UniqueFunction<void(ReplyWriter&)>;
 
   // Runs the scan, and calls `on_page` for each page. At the end, it replies to the command with
   // `write_reply` or with an error. That may happen before this function returns.
@@ -46,11 +46,12 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
     if (const Status status = kv::permit(target.client().caller(), all); !status.ok()) {
       return target.fail(status);
     }
-    std::make_shared<KeyScan>(target, std::move(plan), std::move(on_page), std::move(write_reply))
+    std::make_shared<KeyScanner>(target, std::move(plan), std::move(on_page),
+                                 std::move(write_reply))
         ->read_page();
   }
 
-  KeyScan(ReplyTarget target, ScanPlan plan, OnPage on_page, WriteReply write_reply)
+  KeyScanner(ReplyTarget target, ScanPlan plan, OnPage on_page, WriteReply write_reply)
       : target_(std::move(target)),
         plan_(std::move(plan)),
         on_page_(std::move(on_page)),
@@ -124,12 +125,12 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
 };
 
 // Returns the parameters for a scan of all keys in the selected database.
-KeyScan::ScanPlan plan_of(Client& client) {
+KeyScanner::ScanPlan plan_of(Client& client) {
   return {client.database(), client.context().kv.groups_of(client.database(), {})};
 }
 
 // The keys for a reply.
-struct KeyList {
+struct ScanReplyKeys {
   std::vector<std::string> keys;
   size_t bytes = 0;  // the total length of the keys, without RESP framing
 
@@ -137,7 +138,7 @@ struct KeyList {
     keys.emplace_back(key);
     bytes += key.size();
   }
-  void write(Reply& reply) const {
+  void write(ReplyWriter& reply) const {
     reply.array(keys.size());
     for (const std::string& key : keys) {
       reply.bulk(key);
@@ -146,9 +147,10 @@ struct KeyList {
 };
 
 // Wraps `write_reply` so that it also adds the command to SLOWLOG if the scan was slow.
-KeyScan::WriteReply timed(Client& client, Arguments arguments, KeyScan::WriteReply write_reply) {
+KeyScanner::WriteReply timed(Client& client, Arguments arguments,
+                             KeyScanner::WriteReply write_reply) {
   return [&client, begun = client.context().clock.now(), words = SlowLog::shorten(arguments),
-          write_reply = std::move(write_reply)](Reply& reply) mutable {
+          write_reply = std::move(write_reply)](ReplyWriter& reply) mutable {
     write_reply(reply);
     Context& context = client.context();
     if (const Duration time = context.clock.now() - begun; time >= context.slow_after) {
@@ -203,7 +205,7 @@ std::string position_of(kv::KeyspaceId keyspace, GroupId group, std::string_view
 
 // Makes `plan` resume a scan at `position`, which comes from position_of(). Returns false if the
 // position is empty, belongs to another keyspace, or lies beyond the plan's last Raft group.
-bool resume_at(std::string_view position, KeyScan::ScanPlan& plan) {
+bool resume_at(std::string_view position, KeyScanner::ScanPlan& plan) {
   Reader reader(position);
   const auto keyspace = reader.id<kv::KeyspaceId>();
   const auto group = reader.id<GroupId>();
@@ -219,7 +221,7 @@ struct ScanCall {
   uint64_t keys_left;
   kv::KeyspaceId keyspace;
   GroupId last_group;
-  KeyList found = {};
+  ScanReplyKeys found = {};
   std::string position = {};  // for the next call; empty if the scan is complete
 
   // Collects the matching keys of a page, and returns true if this SCAN should read another page.
@@ -261,13 +263,13 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (!pattern.has_value()) {
     return target.fail(redis::kPatternTooLong);
   }
-  KeyScan::ScanPlan plan = plan_of(client);
+  KeyScanner::ScanPlan plan = plan_of(client);
   plan.prefix = literal_prefix(options.pattern);
   plan.page_items = std::min<uint64_t>(options.count, limits::kScanItemsMax);
   plan.cost_per_byte = pattern->cost_per_byte();
   const auto call = std::make_shared<ScanCall>(std::move(*pattern), options.type, options.count,
                                                plan.keyspace, plan.groups.back());
-  const auto write_reply = [&context, call](Reply& reply) {
+  const auto write_reply = [&context, call](ReplyWriter& reply) {
     const uint64_t next = call->position.empty() ? 0 : context.cursors.remember(call->position);
     reply.array(2);
     reply.bulk(std::to_string(next));
@@ -278,7 +280,7 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
     if (cursor != 0 && !resume_at(position, plan)) {
       return target.fail("ERR invalid cursor");
     }
-    KeyScan::start(
+    KeyScanner::start(
         target, std::move(plan),
         [call](GroupId group, const kv::ScanPage& page) { return call->on_page(group, page); },
         std::move(write));
@@ -300,10 +302,10 @@ void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (!pattern.has_value()) {
     return target.fail(redis::kPatternTooLong);
   }
-  KeyScan::ScanPlan plan = plan_of(client);
+  KeyScanner::ScanPlan plan = plan_of(client);
   plan.prefix = literal_prefix(arguments[1]);
   plan.cost_per_byte = pattern->cost_per_byte();
-  const auto found = std::make_shared<KeyList>();
+  const auto found = std::make_shared<ScanReplyKeys>();
   // Stop the scan once the reply is sure to exceed the size limit. The connection then replaces the
   // reply with an error.
   auto on_page = [found, pattern = std::move(*pattern)](GroupId, const kv::ScanPage& page) {
@@ -315,14 +317,14 @@ void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
     constexpr size_t kBulkFrameBytesMin = 6;  // "$1\r\n" and "\r\n"
     return found->bytes + found->keys.size() * kBulkFrameBytesMin <= limits::kRedisReplyBytesMax;
   };
-  KeyScan::start(target, std::move(plan), std::move(on_page),
-                 timed(client, arguments, [found](Reply& reply) { found->write(reply); }));
+  KeyScanner::start(target, std::move(plan), std::move(on_page),
+                    timed(client, arguments, [found](ReplyWriter& reply) { found->write(reply); }));
 }
 
 // Implements RANDOMKEY. It picks a random Raft group, skipping empty ones, and then one of that
 // group's keys with equal probability.
 void start_randomkey(Client& client, Arguments, ReplyTicket ticket) {
-  KeyScan::ScanPlan plan = plan_of(client);
+  KeyScanner::ScanPlan plan = plan_of(client);
   plan.page_items = 1;
   plan.random = client.context().random() | 1;
   const auto first = static_cast<std::ptrdiff_t>((plan.random >> 32) % plan.groups.size());
@@ -334,13 +336,14 @@ void start_randomkey(Client& client, Arguments, ReplyTicket ticket) {
     }
     return page.items.empty();
   };
-  KeyScan::start(place_of(client, ticket), std::move(plan), on_page, [found](Reply& reply) {
-    if (found->empty()) {
-      reply.null();
-    } else {
-      reply.bulk(*found);
-    }
-  });
+  KeyScanner::start(place_of(client, ticket), std::move(plan), on_page,
+                    [found](ReplyWriter& reply) {
+                      if (found->empty()) {
+                        reply.null();
+                      } else {
+                        reply.bulk(*found);
+                      }
+                    });
 }
 
 // ---- the keys of a slot -------------------------------------------------------------------------
@@ -356,15 +359,17 @@ std::optional<uint16_t> parse_slot(std::string_view text) {
 // Calls `visit` for each key in the hash slot, until `visit` returns false. Keys are not indexed by
 // slot, so this function scans the slot's whole group.
 void scan_slot(const ReplyTarget& target, uint16_t slot,
-               UniqueFunction<bool(std::string_view key)> visit, KeyScan::WriteReply write_reply) {
+               UniqueFunction<bool(std::string_view key)> visit,
+               KeyScanner::WriteReply write_reply) {
   const kv::KeyspaceId keyspace = target.client().keyspace();
   auto on_page = [slot, visit = std::move(visit)](GroupId, const kv::ScanPage& page) mutable {
     return std::ranges::all_of(page.items, [&](const kv::Item& item) {
       return slot_of(item.key) != slot || visit(item.key);
     });
   };
-  KeyScan::start(target, {keyspace, {target.client().context().kv.group_of_slot(keyspace, slot)}},
-                 std::move(on_page), std::move(write_reply));
+  KeyScanner::start(target,
+                    {keyspace, {target.client().context().kv.group_of_slot(keyspace, slot)}},
+                    std::move(on_page), std::move(write_reply));
 }
 
 // ---- DBSIZE, FLUSHDB and FLUSHALL ---------------------------------------------------------------
@@ -372,20 +377,20 @@ void scan_slot(const ReplyTarget& target, uint16_t slot,
 void start_dbsize(Client& client, Arguments, ReplyTicket ticket) {
   client.context().kv.stats(
       {.keyspace = client.database()}, client.read_options(),
-      [place = place_of(client, ticket)](const Result<kv::Usage>& usage,
+      [place = place_of(client, ticket)](const Result<kv::KeyspaceUsage>& usage,
                                          const state::AnswerOrigin& origin) {
         place.report_if_timed_out(usage, origin);
         if (!usage.ok()) {
           return place.fail(usage.status());
         }
-        place.finish([&](Reply& reply) { reply.integer(static_cast<int64_t>(usage->keys)); });
+        place.finish([&](ReplyWriter& reply) { reply.integer(static_cast<int64_t>(usage->keys)); });
       });
 }
 
 // Implements FLUSHDB and FLUSHALL: deletes the keys of the databases from `db` up to `end`, in
 // batches. Keys that are added meanwhile may be deleted, too. The caller's rights are checked only
 // for the first batch; for the others, `caller` is null.
-void flush(const ReplyTarget& target, redis::Db db, redis::Db end, const Caller* caller) {
+void flush(const ReplyTarget& target, redis::DbIndex db, redis::DbIndex end, const Caller* caller) {
   target.client().context().kv.delete_range(
       {.keyspace = kv::keyspace_of(target.client().keyspace(), db), .is_flush = true},
       {.session = state::kOwnSession, .caller = caller},
@@ -398,11 +403,11 @@ void flush(const ReplyTarget& target, redis::Db db, redis::Db end, const Caller*
         if (!removed.ok()) {
           return target.fail(removed.status());
         }
-        const auto next = static_cast<redis::Db>(removed->more ? db : db + 1);
+        const auto next = static_cast<redis::DbIndex>(removed->more ? db : db + 1);
         if (next < end) {
           flush(target, next, end, nullptr);
         } else {
-          target.finish([](Reply& reply) { reply.ok(); });
+          target.finish([](ReplyWriter& reply) { reply.ok(); });
         }
       });
 }
@@ -450,7 +455,7 @@ void start_countkeysinslot(Client& client, Arguments arguments, ReplyTicket tick
     ++*count;
     return true;
   };
-  scan_slot(target, *slot, visit, [count](Reply& reply) { reply.integer(*count); });
+  scan_slot(target, *slot, visit, [count](ReplyWriter& reply) { reply.integer(*count); });
 }
 
 void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket) {
@@ -461,14 +466,14 @@ void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket
     return target.fail("ERR Invalid slot or number of keys");
   }
   const size_t count = std::min(static_cast<size_t>(wanted), limits::kBatchItemsMax);
-  const auto found = std::make_shared<KeyList>();
+  const auto found = std::make_shared<ScanReplyKeys>();
   const auto visit = [found, count](std::string_view key) {
     if (found->keys.size() < count) {
       found->add(key);
     }
     return found->keys.size() < count;
   };
-  scan_slot(target, *slot, visit, [found](Reply& reply) { found->write(reply); });
+  scan_slot(target, *slot, visit, [found](ReplyWriter& reply) { found->write(reply); });
 }
 
 std::span<const CommandSpec> scan_rows() { return kScanCommands; }

@@ -21,12 +21,12 @@ const CallerRef& anonymous_caller() {
 
 }  // namespace
 
-ClientScope::ClientScope(Backend& backend, Connection& connection)
+LoginState::LoginState(Backend& backend, Connection& connection)
     : backend_(backend), connection_(connection) {
   set_caller(nullptr);
 }
 
-void ClientScope::reset() {
+void LoginState::reset() {
   set_caller(nullptr);
   ++logins_;
   credentials_ = {};
@@ -39,7 +39,7 @@ void ClientScope::reset() {
 
 // ---- the user -----------------------------------------------------------------------------------
 
-void ClientScope::log_in(const listener::Credentials& credentials, Done done) {
+void LoginState::log_in(const listener::Credentials& credentials, Done done) {
   ASSERT(backend_.gate != nullptr);
   backend_.gate->admit(credentials, connection_.peer(),
                        [this, owner = connection_.shared_from_this(), credentials,
@@ -57,8 +57,8 @@ void ClientScope::log_in(const listener::Credentials& credentials, Done done) {
 // user has no home keyspace but the previous user had one, the connection returns to the default
 // keyspace. If neither has one, the keyspace stays the same, because the client may have chosen it
 // with KV.USE.
-void ClientScope::enter_home(const listener::Credentials& credentials, const CallerRef& caller,
-                             Done done) {
+void LoginState::enter_home(const listener::Credentials& credentials, const CallerRef& caller,
+                            Done done) {
   const std::string home = backend_.gate->home_of(credentials, *caller);
   auto on_entered = [this, credentials, caller, has_home = !home.empty(),
                      done = std::move(done)](const Status& status) mutable {
@@ -77,7 +77,7 @@ void ClientScope::enter_home(const listener::Credentials& credentials, const Cal
   use(home.empty() ? std::string(kv::kDefaultKeyspace) : home, std::move(on_entered));
 }
 
-void ClientScope::recheck() {
+void LoginState::recheck() {
   if (caller_ == nullptr || is_anonymous() || is_checking()) {
     return;
   }
@@ -113,7 +113,7 @@ void ClientScope::recheck() {
   }
 }
 
-void ClientScope::end_recheck(const Result<CallerRef>& admitted) {
+void LoginState::end_recheck(const Result<CallerRef>& admitted) {
   ASSERT(caller_ != nullptr && !is_anonymous(), "a recheck must not undo a logout");
   // If this node cannot read the list of users right now, the client keeps its old rights.
   if (admitted.status().code() == Code::kUnavailable) {
@@ -130,7 +130,7 @@ void ClientScope::end_recheck(const Result<CallerRef>& admitted) {
   }
 }
 
-void ClientScope::when_current(UniqueFunction<void()> then) {
+void LoginState::when_current(UniqueFunction<void()> then) {
   recheck();
   if (is_checking()) {
     waiting_for_check_.push_back(std::move(then));
@@ -139,7 +139,7 @@ void ClientScope::when_current(UniqueFunction<void()> then) {
   }
 }
 
-void ClientScope::set_caller(CallerRef caller) {
+void LoginState::set_caller(CallerRef caller) {
   if (caller == nullptr && backend_.gate != nullptr) {
     caller_ = anonymous_caller();
   } else {
@@ -148,23 +148,23 @@ void ClientScope::set_caller(CallerRef caller) {
   connection_.set_known(!is_anonymous());
 }
 
-bool ClientScope::is_anonymous() const {
+bool LoginState::is_anonymous() const {
   return backend_.gate != nullptr && (caller_ == nullptr || caller_ == anonymous_caller());
 }
 
-bool ClientScope::may(uint8_t rights, std::string_view prefix) const {
+bool LoginState::may(uint8_t rights, std::string_view prefix) const {
   return caller_ == nullptr ||
          caller_->may(rights, {static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()},
                       prefix);
 }
 
-bool ClientScope::has_grant() const {
+bool LoginState::has_grant() const {
   return caller_ == nullptr ||
          !caller_->grants_in({static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()})
               .empty();
 }
 
-std::string ClientScope::trust_error() const {
+std::string LoginState::trust_error() const {
   Status status;
   if (caller_ != nullptr) {
     status = backend_.gate->may_trust(*caller_);
@@ -175,7 +175,7 @@ std::string ClientScope::trust_error() const {
   return "";
 }
 
-void ClientScope::audit(std::string_view action, std::string_view outcome) const {
+void LoginState::audit(std::string_view action, std::string_view outcome) const {
   if (backend_.gate != nullptr && !is_anonymous()) {
     backend_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(action),
                         outcome);
@@ -184,7 +184,7 @@ void ClientScope::audit(std::string_view action, std::string_view outcome) const
 
 // ---- the keyspace -------------------------------------------------------------------------------
 
-void ClientScope::use(const std::string& keyspace, Done done) {
+void LoginState::use(const std::string& keyspace, Done done) {
   backend_.keyspaces.resolve(
       keyspace, [this, owner = connection_.shared_from_this(), keyspace, done = std::move(done)](
                     const Status& status, kv::KeyspaceId found) mutable {
@@ -199,18 +199,16 @@ void ClientScope::use(const std::string& keyspace, Done done) {
       });
 }
 
-std::string ClientScope::database_name() const {
-  return kv::name_of_database(db_, keyspace_name());
-}
+std::string LoginState::database_name() const { return kv::name_of_database(db_, keyspace_name()); }
 
-std::string ClientScope::keyspace_name() const {
+std::string LoginState::keyspace_name() const {
   if (keyspace_name_.empty()) {
     return std::string(Caller::kDefaultScopeName);
   }
   return keyspace_name_;
 }
 
-void ClientScope::resolve_again() {
+void LoginState::resolve_again() {
   const Instant now = connection_.used_at();
   if (now < resolved_at_ + kResolveInterval) {
     return;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// ClientScope: the user, the keyspace and the database with which the commands of a connection run.
+// LoginState: the user, the keyspace and the database with which the commands of a connection run.
 //
 // With access control, a connection always has a Caller (a user and its rights). Before AUTH or
 // HELLO, that Caller has no rights. The credentials are checked again if the last check is more
@@ -23,13 +23,13 @@
 
 namespace quorate::resp {
 
-class ClientScope {
+class LoginState {
  public:
   using Done = UniqueFunction<void(const Status&)>;
 
-  // The connection must own the ClientScope: callbacks keep the ClientScope alive by holding the
+  // The connection must own the LoginState: callbacks keep the LoginState alive by holding the
   // connection.
-  ClientScope(Backend& backend, Connection& connection);
+  LoginState(Backend& backend, Connection& connection);
 
   // Logs out, and selects database 0 of the default keyspace.
   void reset();
@@ -78,9 +78,9 @@ class ClientScope {
       resolve_again();
     }
   }
-  void select(redis::Db db) { db_ = db; }
+  void select(redis::DbIndex db) { db_ = db; }
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
-  [[nodiscard]] redis::Db db() const { return db_; }
+  [[nodiscard]] redis::DbIndex db() const { return db_; }
   // The id under which the keys of the selected database are stored. For database 0, it equals
   // keyspace().
   [[nodiscard]] kv::KeyspaceId database() const { return kv::keyspace_of(keyspace_, db_); }
@@ -111,7 +111,7 @@ class ClientScope {
 
   std::string keyspace_name_;  // empty for the default keyspace
   kv::KeyspaceId keyspace_;
-  redis::Db db_ = 0;
+  redis::DbIndex db_ = 0;
   bool is_keyspace_dropped_ = false;
   Instant resolved_at_;
 };

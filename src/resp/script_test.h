@@ -48,7 +48,7 @@ inline std::string shown(std::string_view bytes) {
 }
 
 template <class Services>
-class ScriptOf final : public testing::Script {
+class ScriptOf final : public testing::TranscriptInterpreter {
  public:
   using Line = testing::Line;
 
@@ -122,9 +122,10 @@ class ScriptOf final : public testing::Script {
     return true;
   }
   std::string change_keyspace(const Line& line) {
-    std::string said = "(nothing)";
-    const auto tell = [&said](const Status& status, const kv::Keyspace& keyspace) {
-      said = status.ok() ? "keyspace " + std::to_string(keyspace.id.value()) : status.to_string();
+    std::string printed = "(nothing)";
+    const auto tell = [&printed](const Status& status, const kv::Keyspace& keyspace) {
+      printed =
+          status.ok() ? "keyspace " + std::to_string(keyspace.id.value()) : status.to_string();
     };
     if (line.verb == "drop") {
       rig_.keyspaces.drop(line.arg(0), tell);
@@ -133,7 +134,7 @@ class ScriptOf final : public testing::Script {
       rig_.keyspaces.create({.name = line.arg(0), .partitions = static_cast<uint32_t>(partitions)},
                             tell);
     }
-    return said;
+    return printed;
   }
   std::string send(std::string_view raw) {
     const size_t mark = raw.find("> ");

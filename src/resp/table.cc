@@ -12,30 +12,30 @@ namespace {
 
 constexpr size_t kNameBytesMax = 32;
 
-Routing routing_of(const redis::Command& command) {
+ExecutionKind routing_of(const redis::Command& command) {
   if (command.function == nullptr) {
-    return Routing::kContainer;
+    return ExecutionKind::kContainer;
   }
   if ((command.flags & kStopsScript) != 0) {
-    return Routing::kStopScript;
+    return ExecutionKind::kStopScript;
   }
   if ((command.flags & kEveryGroup) != 0) {
-    return Routing::kEveryGroup;
+    return ExecutionKind::kEveryGroup;
   }
   if ((command.flags & kBlocking) != 0) {
-    return Routing::kBlocking;
+    return ExecutionKind::kBlocking;
   }
   // Commands that neither write nor run Lua are first tried as local reads. That includes PUBLISH,
   // which writes nothing unless the channel has a subscriber.
   if ((command.flags & (kWrite | kRunsLua)) == 0) {
-    return Routing::kLocalRead;
+    return ExecutionKind::kLocalRead;
   }
-  return Routing::kPipeline;
+  return ExecutionKind::kPipeline;
 }
 
 }  // namespace
 
-void write_failure(const Status& status, Reply& reply) {
+void write_failure(const Status& status, ReplyWriter& reply) {
   // A kPreconditionFailed status without a Reason comes from a failed increment. Its message is
   // already Redis's error text, so it only needs the prefix "ERR".
   const bool is_of_redis =
@@ -43,14 +43,14 @@ void write_failure(const Status& status, Reply& reply) {
   reply.error(is_of_redis ? "ERR " + status.message() : error_text(status));
 }
 
-void write_refusal(const Status& status, Reply& reply) { reply.error(error_text(status)); }
+void write_refusal(const Status& status, ReplyWriter& reply) { reply.error(error_text(status)); }
 
 CommandSpec row_from(const redis::Command& command) {
   return {command.name,      command.arity,
           command.flags,     command.keys.first,
           command.keys.last, command.keys.step,
           command.group,     command.since,
-          command.summary,   Dispatch(routing_of(command))};
+          command.summary,   DispatchSpec(routing_of(command))};
 }
 
 std::vector<std::span<const CommandSpec>> core_families() {
@@ -123,7 +123,7 @@ void CommandTable::measure(Entry& entry) {
   }
   entry.calls_total = &metrics_->counter("quorate_resp_commands_total",
                                          "Commands of Redis clients.", {{"command", entry.name}});
-  if (entry.row->action.routing != Routing::kImmediate) {
+  if (entry.row->action.routing != ExecutionKind::kImmediate) {
     entry.stats.seconds = &metrics_->histogram("quorate_resp_command_seconds",
                                                "Time from the arrival of a command to its reply.",
                                                HistogramUnit::kNanos, {{"command", entry.name}});
@@ -169,7 +169,7 @@ CommandTable::Entry* CommandTable::find(Arguments arguments, std::string& error)
     }
     return nullptr;
   }
-  if (entry->row->action.routing == Routing::kContainer ||
+  if (entry->row->action.routing == ExecutionKind::kContainer ||
       !redis::has_arity(entry->row->arity, arguments)) {
     ++entry->rejected;
     error = redis::wrong_arity(entry->name);

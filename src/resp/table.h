@@ -28,7 +28,7 @@ class CommandTable {
     uint64_t calls = 0;
     uint64_t rejected = 0;  // calls that had the wrong arity, or were not allowed
     Counter* calls_total = nullptr;
-    CallStats stats = {};
+    CommandStats stats = {};
     bool is_measured = false;  // measure() has been called
     std::vector<Entry*> subcommands;
   };

@@ -25,7 +25,7 @@ struct NodeView {
 };
 
 // A range of hash slots, with the Raft group that serves it and that group's replicas.
-struct SlotsView {
+struct SlotRangeView {
   uint16_t first = 0;
   uint16_t last = 0;  // inclusive
   NodeId leader;      // zero if no leader is known
@@ -36,9 +36,9 @@ struct SlotsView {
 struct ClusterView {
   NodeId self;
   uint64_t cluster_id = 0;
-  uint64_t epoch = 0;            // increases with each change of the slot map
-  std::vector<NodeView> nodes;   // sorted by id
-  std::vector<SlotsView> slots;  // ascending
+  uint64_t epoch = 0;                // increases with each change of the slot map
+  std::vector<NodeView> nodes;       // sorted by id
+  std::vector<SlotRangeView> slots;  // ascending
   [[nodiscard]] const NodeView* node(NodeId id) const {
     for (const NodeView& each : nodes) {
       if (each.id == id) {
@@ -49,7 +49,7 @@ struct ClusterView {
   }
   // True if this node can reach a majority of the group's replicas. If another node leads the
   // group, reaching that leader is enough.
-  [[nodiscard]] bool reaches_majority(const SlotsView& group) const {
+  [[nodiscard]] bool reaches_majority(const SlotRangeView& group) const {
     const auto is_alive = [this](NodeId id) { return node(id) != nullptr && node(id)->alive; };
     const auto alive = static_cast<size_t>(std::ranges::count_if(group.others, is_alive));
     const size_t voters = group.others.size() + (group.leader.none() ? 0 : 1);

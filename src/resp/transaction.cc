@@ -44,7 +44,7 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   const uint32_t flags = entry.row->flags;
   const bool is_cluster_read = !is_in_machine && (flags & kAfterCommit) != 0;
   const bool is_slow = !is_in_machine && (flags & kFast) == 0;
-  const bool is_immediate = entry.row->action.routing == Routing::kImmediate;
+  const bool is_immediate = entry.row->action.routing == ExecutionKind::kImmediate;
   if ((flags & kNoMulti) != 0 || !(is_in_machine || is_cluster_read || is_immediate)) {
     ++entry.rejected;
     return "ERR Command not allowed inside a transaction";
@@ -115,7 +115,7 @@ namespace {
 // An EXEC in flight. The Raft group runs the data commands, and the connection runs the others,
 // such as INFO. The reply is therefore assembled from several slots (`parts`), which alternate
 // between the two kinds. For example, SET, GET, INFO, GET uses three: [SET, GET], [INFO], [GET].
-struct Exec {
+struct PendingExec {
   Client& client;
   std::unique_ptr<Transaction::QueuedState> contents;
   std::vector<ReplyTicket> parts;
@@ -124,7 +124,7 @@ struct Exec {
 // Adds the queued data commands and the watched keys to `batch`. Each command is checked again,
 // because the client's rights may have changed since the command was queued. Returns an error text,
 // or an empty string on success.
-std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
+std::string plan_exec(const PendingExec& exec, CommandBatch& batch, Route& route) {
   Client& client = exec.client;
   for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
     std::string error = client.rights_error(*queued.entry);
@@ -162,7 +162,7 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
 
 // Adds the commands of a committed transaction to the statistics. Their execution time is
 // attributed to EXEC.
-void count_calls(const Exec& exec) {
+void count_calls(const PendingExec& exec) {
   Context& context = exec.client.context();
   const Instant now = context.clock.now();
   for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
@@ -172,7 +172,7 @@ void count_calls(const Exec& exec) {
 
 // Writes the reply of EXEC. The Raft group has run the data commands, and `ran` has their replies.
 // The other commands, such as INFO, run now, and their replies are inserted in order.
-void write_exec(const Exec& exec, const kv::BatchResult& ran) {
+void write_exec(const PendingExec& exec, const kv::RedisBatchResult& ran) {
   Client& client = exec.client;
   Connection& connection = client.connection();
   client.scope().select(ran.db);
@@ -185,9 +185,9 @@ void write_exec(const Exec& exec, const kv::BatchResult& ran) {
     size_t bytes = 0;
     for (; next != all.end() && next->is_in_machine; ++next) {
       const std::string_view one = replies.substr(bytes, size != ran.sizes.end() ? *size++ : 0);
-      // Update the error statistics. The reply is sent in parts (see Exec), and the connection
-      // itself counts an error at the very start of a part, so skip that case. The first part
-      // always starts with the array header.
+      // Update the error statistics. The reply is sent in parts (see PendingExec), and the
+      // connection itself counts an error at the very start of a part, so skip that case. The first
+      // part always starts with the array header.
       if (one.starts_with('-') && (bytes > 0 || part == exec.parts.begin())) {
         client.on_error(next->entry->name, one.substr(1));
       }
@@ -198,7 +198,7 @@ void write_exec(const Exec& exec, const kv::BatchResult& ran) {
     }
     const std::string_view sequence = replies.substr(0, bytes);
     replies.remove_prefix(sequence.size());
-    connection.finish(*part, [&](Reply& reply) {
+    connection.finish(*part, [&](ReplyWriter& reply) {
       if (part == exec.parts.begin()) {
         reply.array(all.size());
       }
@@ -208,9 +208,10 @@ void write_exec(const Exec& exec, const kv::BatchResult& ran) {
       ASSERT(part + 1 == exec.parts.end(), "each part of the reply must be written");
       return;
     }
-    const Dispatch& action = next->entry->row->action;
-    if (action.routing == Routing::kImmediate) {
-      connection.finish(part[1], [&](Reply& reply) { action.run(client, next->arguments, reply); });
+    const DispatchSpec& action = next->entry->row->action;
+    if (action.routing == ExecutionKind::kImmediate) {
+      connection.finish(part[1],
+                        [&](ReplyWriter& reply) { action.run(client, next->arguments, reply); });
     } else {
       action.start(client, next->arguments, part[1]);
     }
@@ -218,8 +219,8 @@ void write_exec(const Exec& exec, const kv::BatchResult& ran) {
   }
 }
 
-void on_exec_answer(const Exec& exec, bool is_fenced, const Status& status,
-                    const kv::BatchResult& ran) {
+void on_exec_answer(const PendingExec& exec, bool is_fenced, const Status& status,
+                    const kv::RedisBatchResult& ran) {
   Connection& connection = exec.client.connection();
   if (status.ok() && ran.held) {
     return write_exec(exec, ran);
@@ -227,7 +228,7 @@ void on_exec_answer(const Exec& exec, bool is_fenced, const Status& status,
   if (!is_fenced && is_unanswered(status)) {
     return connection.close();
   }
-  connection.finish(exec.parts.front(), [&](Reply& reply) {
+  connection.finish(exec.parts.front(), [&](ReplyWriter& reply) {
     if (status.ok()) {
       reply.null_array();  // a watched key has changed
     } else {
@@ -235,7 +236,7 @@ void on_exec_answer(const Exec& exec, bool is_fenced, const Status& status,
     }
   });
   for (const ReplyTicket part : std::span(exec.parts).subspan(1)) {
-    connection.finish(part, [](Reply&) {});
+    connection.finish(part, [](ReplyWriter&) {});
   }
 }
 
@@ -245,11 +246,12 @@ void start_exec(Client& client, Arguments, ReplyTicket ticket) {
   if (state == Transaction::State::kNone) {
     return fail("ERR EXEC without MULTI");
   }
-  auto exec = std::make_unique<Exec>(Exec{client, client.transaction().extract(), {ticket}});
+  auto exec =
+      std::make_unique<PendingExec>(PendingExec{client, client.transaction().extract(), {ticket}});
   if (state == Transaction::State::kAborted) {
     return fail("EXECABORT Transaction discarded because of previous errors.");
   }
-  Batch batch;
+  CommandBatch batch;
   Route route;
   if (const std::string error = plan_exec(*exec, batch, route); !error.empty()) {
     return fail(error);
@@ -271,7 +273,7 @@ void start_exec(Client& client, Arguments, ReplyTicket ticket) {
   }
   client.start(route.group, std::move(batch),
                [exec = std::move(exec), is_fenced = !client.write_options().fence.none()](
-                   const Status& status, const kv::BatchResult& ran) {
+                   const Status& status, const kv::RedisBatchResult& ran) {
                  on_exec_answer(*exec, is_fenced, status, ran);
                });
 }
@@ -298,7 +300,7 @@ std::string watch_error(Client& client, Arguments keys, Route& route) {
 
 void finish_watch(const ReplyTarget& target, const Status& status,
                   std::span<const Transaction::WatchedKey> keys) {
-  target.client().finish(target.ticket, status, OnUnanswered::kClose, [&](Reply& reply) {
+  target.client().finish(target.ticket, status, NoResponsePolicy::kClose, [&](ReplyWriter& reply) {
     if (const std::string_view error = target.client().transaction().watch(keys); !error.empty()) {
       reply.error(error);
     } else {
@@ -314,7 +316,7 @@ void watch_missing_keys(const ReplyTarget& target, GroupId group,
                         std::vector<Transaction::WatchedKey> keys) {
   target.client().context().kv.stats_of(
       group, {}, {},
-      [target, keys = std::move(keys)](const Result<kv::Usage>& usage,
+      [target, keys = std::move(keys)](const Result<kv::KeyspaceUsage>& usage,
                                        const state::AnswerOrigin& origin) mutable {
         target.report_if_timed_out(usage, origin);
         for (Transaction::WatchedKey& key : keys) {
@@ -360,7 +362,7 @@ void start_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
 
 // ---- the other commands -------------------------------------------------------------------------
 
-void run_multi(Client& client, Arguments, Reply& reply) {
+void run_multi(Client& client, Arguments, ReplyWriter& reply) {
   if (client.transaction().is_open()) {
     return reply.error("ERR MULTI calls can not be nested");
   }
@@ -368,7 +370,7 @@ void run_multi(Client& client, Arguments, Reply& reply) {
   reply.ok();
 }
 
-void run_discard(Client& client, Arguments, Reply& reply) {
+void run_discard(Client& client, Arguments, ReplyWriter& reply) {
   if (!client.transaction().is_open()) {
     return reply.error("ERR DISCARD without MULTI");
   }
@@ -378,7 +380,7 @@ void run_discard(Client& client, Arguments, Reply& reply) {
 
 // Transaction::unwatch() must not be called between MULTI and EXEC. This handler never runs then,
 // because an UNWATCH after MULTI is only queued.
-void run_unwatch(Client& client, Arguments, Reply& reply) {
+void run_unwatch(Client& client, Arguments, ReplyWriter& reply) {
   client.transaction().unwatch();
   reply.ok();
 }

@@ -34,7 +34,7 @@ class Transaction {
     bool is_in_machine;
   };
   struct WatchedKey {
-    redis::Db db;
+    redis::DbIndex db;
     std::string key;
     Revision modified;  // zero if the key did not exist
     uint64_t ends;      // the key's expiry time, as in kv::Item::ends()

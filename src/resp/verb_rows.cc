@@ -9,8 +9,8 @@
 #include <utility>
 
 #include "base/assert.h"
-#include "resp/protocol/argument_source.h"
-#include "resp/protocol/reply_sink.h"
+#include "resp/protocol/argument_field_source.h"
+#include "resp/protocol/reply_field_sink.h"
 #include "resp/reply_target.h"
 #include "verb/schema.h"
 #include "verb/service_info.h"
@@ -69,19 +69,19 @@ const verb::AnyApi& api_of(Client& client, const VerbCommand& command) {
 }
 
 void answer(const ReplyTarget& target, const VerbInfo& verb,
-            const Result<verb::Printable>& answer) {
+            const Result<verb::AnyAnswerRef>& answer) {
   if (answer.ok()) {
-    target.finish([&](Reply& reply) {
+    target.finish([&](ReplyWriter& reply) {
       if (verb.verb.page.empty()) {
-        ReplySink::write(*answer, verb.verb.reply, reply);
+        ReplyFieldSink::write(*answer, verb.verb.reply, reply);
       } else {
-        ReplySink::write_page(*answer, verb.verb.page, reply);
+        ReplyFieldSink::write_page(*answer, verb.verb.page, reply);
       }
     });
   } else if (verb.is_query && answer.status().code() == Code::kNotFound) {
-    target.finish([](Reply& reply) { reply.null(); });
+    target.finish([](ReplyWriter& reply) { reply.null(); });
   } else {
-    target.finish([&](Reply& reply) { write_refusal(answer.status(), reply); });
+    target.finish([&](ReplyWriter& reply) { write_refusal(answer.status(), reply); });
   }
 }
 
@@ -102,11 +102,11 @@ Session::AcceptResult flow_verb(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return Session::AcceptResult::kLater;
   }
-  ArgumentSource source(arguments.subspan(1), command.fields);
+  ArgumentFieldSource source(arguments.subspan(1), command.fields);
   api_of(client, command)
       .call(*command.verb, source, call_options(client),
             [place = place_of(client, *ticket), &verb = *command.verb](
-                const Result<verb::Printable>& response, const state::AnswerOrigin& origin) {
+                const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
               place.report_if_timed_out(response, origin, RequestKind::kService);
               answer(place, verb, response);
             });
@@ -119,7 +119,7 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
   const verb::AnyApi& api = api_of(client, command);
   const ReplyTarget target = place_of(client, ticket);
   audit_verb(client, command, arguments);
-  ArgumentSource source(arguments.subspan(1), command.fields);
+  ArgumentFieldSource source(arguments.subspan(1), command.fields);
   verb::CallOptions options = call_options(client);
   if (verb.may_wait) {
     const Duration wait = source.duration({.name = "wait", .rule = kWaitRule}).value_or(Duration());
@@ -133,7 +133,7 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
   const uint64_t call =
       api.call(verb, source, options,
                [target, ended, &verb, blocks = options.until != Instant()](
-                   const Result<verb::Printable>& response, const state::AnswerOrigin& origin) {
+                   const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
                  *ended = true;
                  if (!blocks) {
                    target.report_if_timed_out(response, origin, RequestKind::kService);
@@ -187,7 +187,7 @@ CommandSpec row_of(const VerbCommand& command) {
           command.family,
           kSinceRedis,
           command.summary,
-          is_alone ? Dispatch(start_verb) : Dispatch(flow_verb),
+          is_alone ? DispatchSpec(start_verb) : DispatchSpec(flow_verb),
           &command};
 }
 

@@ -49,7 +49,7 @@ void end_item(std::string& frame, size_t place) {
 void append_item(std::string& frame, ItemKind kind, GroupId group, std::string_view head,
                  std::string_view body) {
   ASSERT(frame.size() >= kFrameHeaderBytes && head.size() + body.size() <= UINT32_MAX);
-  ShortWriter<1 + 10 + sizeof(uint32_t)> out;
+  FixedBufferWriter<1 + 10 + sizeof(uint32_t)> out;
   out.u8(static_cast<uint8_t>(kind));
   out.id(group);
   out.u32(static_cast<uint32_t>(head.size() + body.size()));

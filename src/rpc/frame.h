@@ -30,7 +30,7 @@ namespace quorate::rpc {
 // These values are sent over the network. Add new ones at the end, and never change existing ones.
 enum class ItemKind : uint8_t {
   kRaft = 1,       // raft::Message of the group
-  kRequest = 2,    // an RPC request (calls.h); group 0
+  kRequest = 2,    // an RPC request (rpc_endpoint.h); group 0
   kAnswer = 3,     // an RPC response; group 0
   kHeartbeat = 4,  // the sender is alive (heartbeat.h); group 0
   kBootstrap =

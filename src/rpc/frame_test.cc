@@ -160,13 +160,13 @@ Instant at(int64_t ms) { return Instant::from_nanos(ms * 1'000'000); }
 
 std::string beat(uint64_t incarnation, uint8_t level = 0) {
   std::string bytes;
-  Liveness(Duration(), incarnation, level).write_heartbeat(bytes);
+  LivenessTracker(Duration(), incarnation, level).write_heartbeat(bytes);
   return bytes;
 }
 
 TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_its_last) {
   const NodeId peer(2);
-  Liveness liveness(Duration::millis(100), 1, 0);
+  LivenessTracker liveness(Duration::millis(100), 1, 0);
   EXPECT_FALSE(liveness.alive(peer, at(0)));
   struct Row {
     int64_t ms;
@@ -193,7 +193,7 @@ TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_
 }
 
 TEST(Liveness, a_malformed_heartbeat_is_ignored) {
-  Liveness liveness(Duration::millis(100), 1, 0);
+  LivenessTracker liveness(Duration::millis(100), 1, 0);
   EXPECT_EQ(liveness.on_heartbeat(NodeId(2), "short", at(0)), LivenessChange::kMalformed);
   EXPECT_FALSE(liveness.alive(NodeId(2), at(0)));
   EXPECT_EQ(liveness.on_heartbeat(NodeId(2), beat(5) + "more of a later version", at(0)),
@@ -202,7 +202,7 @@ TEST(Liveness, a_malformed_heartbeat_is_ignored) {
 
 TEST(Liveness, a_peer_keeps_the_format_level_that_it_reported_last) {
   const NodeId peer(2);
-  Liveness liveness(Duration::millis(100), 1, 5);
+  LivenessTracker liveness(Duration::millis(100), 1, 5);
   EXPECT_EQ(liveness.level_of(peer), 0);
   EXPECT_EQ(liveness.on_heartbeat(peer, beat(7, 3), at(0)), LivenessChange::kReturned);
   EXPECT_EQ(liveness.take_lost(at(500)).size(), 1u);
@@ -212,7 +212,7 @@ TEST(Liveness, a_peer_keeps_the_format_level_that_it_reported_last) {
 }
 
 TEST(Liveness, a_forgotten_peer_is_not_reported_as_lost) {
-  Liveness liveness(Duration::millis(100), 1, 0);
+  LivenessTracker liveness(Duration::millis(100), 1, 0);
   EXPECT_EQ(liveness.on_heartbeat(NodeId(2), beat(5), at(0)), LivenessChange::kReturned);
   EXPECT_EQ(liveness.on_heartbeat(NodeId(3), beat(5), at(0)), LivenessChange::kReturned);
   liveness.forget(NodeId(2));

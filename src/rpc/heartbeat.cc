@@ -9,13 +9,13 @@
 
 namespace quorate::rpc {
 
-void Liveness::write_heartbeat(std::string& out) const {
+void LivenessTracker::write_heartbeat(std::string& out) const {
   Writer writer(out);
   writer.u64(incarnation_);
   writer.u8(level_);
 }
 
-LivenessChange Liveness::on_heartbeat(NodeId from, std::string_view bytes, Instant now) {
+LivenessChange LivenessTracker::on_heartbeat(NodeId from, std::string_view bytes, Instant now) {
   Reader in(bytes);
   const uint64_t incarnation = in.u64();
   const uint8_t level = in.u8();
@@ -41,19 +41,19 @@ LivenessChange Liveness::on_heartbeat(NodeId from, std::string_view bytes, Insta
   return was_lost ? LivenessChange::kReturned : LivenessChange::kSame;
 }
 
-void Liveness::allow(NodeId peer, Duration silence) {
+void LivenessTracker::allow(NodeId peer, Duration silence) {
   if (const auto found = peers_.find(peer); found != peers_.end()) {
     found->second.timeout = std::max(timeout_, silence);
   }
 }
 
-bool Liveness::alive(NodeId peer, Instant now) const {
+bool LivenessTracker::alive(NodeId peer, Instant now) const {
   const auto found = peers_.find(peer);
   return found != peers_.end() && !found->second.lost &&
          now - found->second.heard <= found->second.timeout;
 }
 
-uint8_t Liveness::level_of(NodeId peer) const {
+uint8_t LivenessTracker::level_of(NodeId peer) const {
   const auto found = peers_.find(peer);
   if (found == peers_.end()) {
     return 0;
@@ -61,7 +61,7 @@ uint8_t Liveness::level_of(NodeId peer) const {
   return found->second.level;
 }
 
-std::vector<NodeId> Liveness::take_lost(Instant now) {
+std::vector<NodeId> LivenessTracker::take_lost(Instant now) {
   std::vector<NodeId> lost;
   for (auto& [id, peer] : peers_) {
     if (!peer.lost && now - peer.heard > peer.timeout) {

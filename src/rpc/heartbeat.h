@@ -32,12 +32,12 @@ enum class LivenessChange : uint8_t {
   kMalformed,  // the heartbeat was invalid and is ignored
 };
 
-class Liveness {
+class LivenessTracker {
  public:
   static constexpr size_t kHeartbeatBytes = sizeof(uint64_t) + sizeof(uint8_t);
 
   // A peer is lost when no heartbeat comes from it for `timeout`.
-  Liveness(Duration timeout, uint64_t incarnation, uint8_t level)
+  LivenessTracker(Duration timeout, uint64_t incarnation, uint8_t level)
       : timeout_(timeout), incarnation_(incarnation), level_(level) {}
 
   void write_heartbeat(std::string& out) const;

@@ -14,8 +14,8 @@
 #include "os/process.h"
 #include "server/access/certificates.h"
 #include "server/all_services.h"
+#include "server/cache_service_host.h"
 #include "server/console/transfer.h"
-#include "server/node_caches.h"
 #include "server/processes.h"
 #include "server/quorum_risks.h"
 #include "server/set_metric.h"
@@ -76,8 +76,9 @@ constexpr Duration kLeaderlessReadyGrace = Duration::seconds(2);
 // The node becomes unready if one command blocks its group for this long, because the other
 // requests for that group then time out.
 constexpr Duration kBlockedMax = Duration::seconds(10);
-// The node stays unready for this long after a request has timed out (node::RequestTimeout). It
-// equals the default timeout, so a single client that keeps retrying does not make readiness flap.
+// The node stays unready for this long after a request has timed out (node::LastTimedOutRequest).
+// It equals the default timeout, so a single client that keeps retrying does not make readiness
+// flap.
 constexpr Duration kUnreadyAfterTimeout = Duration::seconds(10);
 // The node becomes unready if one flush of the log takes this long: the disk is frozen or failing.
 constexpr Duration kDiskHangs = Duration::seconds(3);
@@ -92,7 +93,7 @@ constexpr Duration kJoinGrace = Duration::seconds(10);
 constexpr char kNoResponse[] = "it does not respond";
 
 std::string request_timeout_reason(const node::Node& node, Instant now) {
-  const std::optional<node::RequestTimeout> last = node.request_timeout();
+  const std::optional<node::LastTimedOutRequest> last = node.request_timeout();
   if (!last.has_value() || now - last->at > kUnreadyAfterTimeout) {
     return {};
   }
@@ -167,7 +168,7 @@ uint64_t entries_to_apply(const node::Node& node) {
 std::set<NodeId> find_badly_connected(const node::Node& node) {
   const node::Peers& peers = node.peers();
   std::set<NodeId> found = {node.id()};
-  node::NodeReport best = peers.report_of(node.id());
+  node::HeartbeatReport best = peers.report_of(node.id());
   for (const NodeId peer : peers.all()) {
     if (peers.is_alive(peer)) {
       found.insert(peer);
@@ -178,9 +179,9 @@ std::set<NodeId> find_badly_connected(const node::Node& node) {
   return found;
 }
 
-Result<http::PlannedMoves> changed_of(const meta::Answer& answer) {
+Result<http::PlannedMoveCounts> changed_of(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
-  http::PlannedMoves changed;
+  http::PlannedMoveCounts changed;
   if (const auto* added = std::get_if<meta::AddNodeResult>(&*answer)) {
     changed.node = added->node;
     changed.generation = added->generation;
@@ -276,11 +277,11 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
     node.round_trip = deps_.node.peers().distances().measured(node.id);
     node.alive = node.id == deps_.node.id() || deps_.node.peers().is_alive(node.id);
     if (node.alive) {
-      const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(node.id);
+      const NodeSample* const node_sample = view_ == nullptr ? nullptr : view_->of(node.id);
       if (node.id == status.node) {
         node.version = status.version;
-      } else if (said != nullptr) {
-        node.version = said->version;
+      } else if (node_sample != nullptr) {
+        node.version = node_sample->version;
       } else {
         node.version = "";
       }
@@ -416,9 +417,9 @@ void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
   std::ranges::move(overload_warnings(deps_.node, deps_.long_commands),
                     std::back_inserter(status.warnings));
   for (const http::NodeStatus& node : status.nodes) {
-    const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(node.id);
-    if (said != nullptr && node.alive && node.id != status.node) {
-      std::ranges::copy(said->warnings, std::back_inserter(status.warnings));
+    const NodeSample* const node_sample = view_ == nullptr ? nullptr : view_->of(node.id);
+    if (node_sample != nullptr && node.alive && node.id != status.node) {
+      std::ranges::copy(node_sample->warnings, std::back_inserter(status.warnings));
     }
   }
 }
@@ -488,14 +489,14 @@ bool NodeAdmin::all_ready(std::string& why) {
 }
 
 std::string NodeAdmin::unready(NodeId peer, Instant since) const {
-  const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(peer, since);
+  const NodeSample* const node_sample = view_ == nullptr ? nullptr : view_->of(peer, since);
   if (!deps_.node.peers().is_alive(peer)) {
     return kNoResponse;
   }
-  if (said == nullptr) {
+  if (node_sample == nullptr) {
     return "it has not reported yet";
   }
-  return said->unready;
+  return node_sample->unready;
 }
 
 void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
@@ -633,7 +634,7 @@ bool NodeAdmin::serves(std::string& why) {
     }
   }
   if (deps_.node.requests().refuses_clients()) {
-    why = node::Requests::kRightsUnconfirmed;
+    why = node::RequestDispatcher::kRightsUnconfirmed;
     return false;
   }
   return is_level(*known, why);
@@ -682,7 +683,7 @@ void NodeAdmin::command(const meta::Command& command, Done done) {
       command, [done = std::move(done)](meta::Answer answer) mutable { done(changed_of(answer)); });
 }
 
-void NodeAdmin::add_node(const http::NodeRequest& request, Done done) {
+void NodeAdmin::add_node(const http::AddNodeRequest& request, Done done) {
   meta::AddNode add;
   add.node.id = request.id;
   add.node.addresses = {request.raft_address, request.http_address, request.resp_address};
@@ -719,7 +720,7 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
         [target, done = std::move(done)](const Status& asked, std::string_view answer) mutable {
           const Status status = asked.ok() ? read_transferred(answer) : asked;
           if (status.ok()) {
-            done(http::PlannedMoves{.node = target});
+            done(http::PlannedMoveCounts{.node = target});
           } else {
             done(status);
           }
@@ -728,7 +729,7 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
   }
   const Status status = here->transfer(target);
   if (status.ok()) {
-    done(http::PlannedMoves{.node = target});
+    done(http::PlannedMoveCounts{.node = target});
   } else {
     done(status);
   }

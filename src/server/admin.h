@@ -21,9 +21,9 @@
 #include "rpc/compressing_net.h"
 #include "server/backup/backups.h"
 #include "server/config.h"
-#include "server/console/cluster_view.h"
+#include "server/console/cluster_metrics_view.h"
 #include "server/console/sampler.h"
-#include "server/long_commands.h"
+#include "server/long_command_monitor.h"
 #include "server/services.h"
 
 namespace quorate::server {
@@ -74,10 +74,10 @@ class NodeAdmin final : public http::Admin {
     const os::Net& net;
     const rpc::CompressingNet& packing;
     node::Node& node;
-    node::Placement& placement;
+    node::PlacementDriver& placement;
     Services& services;
     Metrics& metrics;
-    const LongCommands& long_commands;
+    const LongCommandMonitor& long_commands;
     const Backups& backups;
   };
   explicit NodeAdmin(const Dependencies& deps);
@@ -95,7 +95,7 @@ class NodeAdmin final : public http::Admin {
   [[nodiscard]] std::string identity() const;
   // Sets the object that holds the latest report of each other node, such as whether that node is
   // ready. `view` must stay valid as long as the NodeAdmin is used.
-  void set_view(const ClusterView& view) { view_ = &view; }
+  void set_view(const ClusterMetricsView& view) { view_ = &view; }
   // Reads the expiry time of the certificate again. Call this after the node has reloaded its
   // certificate.
   void note_certificate();
@@ -106,7 +106,7 @@ class NodeAdmin final : public http::Admin {
   // clients while it transfers its leaderships.
   void begin_stop() { stopping_ = true; }
 
-  void add_node(const http::NodeRequest& request, Done done) override;
+  void add_node(const http::AddNodeRequest& request, Done done) override;
   void remove_node(NodeId node, bool force, Done done) override;
   void replace_node(NodeId source, NodeId target, Done done) override;
   void transfer_leadership(GroupId group, NodeId target, Done done) override;
@@ -157,7 +157,7 @@ class NodeAdmin final : public http::Admin {
   // replicas are checked again after the outage.
   bool has_served_ = false;
   CatchUpTracker catch_up_;
-  const ClusterView* view_ = nullptr;
+  const ClusterMetricsView* view_ = nullptr;
   uint64_t links_seen_ = 0;
   Instant links_changed_at_;
   LagMonitor lag_;

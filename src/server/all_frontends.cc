@@ -16,13 +16,13 @@
 namespace quorate::server {
 namespace {
 
-struct SpecialService {
+struct HandWrittenBindings {
   void (*bind)(const http::ServiceDependencies& parts, http::Router& router) = nullptr;
   // Returns the service's hand-written Redis commands. Each replaces the generated command of the
   // same name, if there is one.
   std::span<const resp::CommandSpec> (*commands)() = nullptr;
 };
-constexpr SpecialService kSpecial[] = {
+constexpr HandWrittenBindings kSpecial[] = {
     {http::bind_lock, resp::lock_rows},
     {http::bind_queue, resp::queue_rows},
     {http::bind_cache, resp::cache_rows},
@@ -36,7 +36,7 @@ void bind_services(const http::ServiceDependencies& parts, http::Router& router)
   for (const verb::AnyApi& service : parts.services) {
     http::bind_verbs(service, parts.clock, router);
   }
-  for (const SpecialService& service : kSpecial) {
+  for (const HandWrittenBindings& service : kSpecial) {
     service.bind(parts, router);
   }
 }
@@ -45,7 +45,7 @@ resp::CommandTable::Families all_commands() {
   static const std::vector<std::span<const resp::CommandSpec>> kFamilies = [] {
     std::vector<std::span<const resp::CommandSpec>> families = resp::core_families();
     std::vector<std::span<const resp::CommandSpec>> special;
-    for (const SpecialService& service : kSpecial) {
+    for (const HandWrittenBindings& service : kSpecial) {
       if (service.commands != nullptr) {
         special.push_back(service.commands());
       }

@@ -36,7 +36,7 @@ TEST(services, each_service_has_a_state_machine_that_starts_without_live_data) {
   add_all(registry);
   for (const verb::ServiceInfo& service : all_services()) {
     const std::unique_ptr<state::AnyMachine> machine = registry.make(service.id);
-    const verb::LiveView live = service.live(*machine, Stamp());
+    const verb::ConsoleSummary live = service.live(*machine, Stamp());
     EXPECT_EQ(live.incidents, 0u) << service.name.one;
     for (const auto& [name, count] : live.counts) {
       EXPECT_EQ(count, 0u) << service.name.one << " " << name;

@@ -113,12 +113,12 @@ void ClusterEventLogger::observe(const node::Counters& counters,
     throttled_ = {counters.throttled_micros, now + kBetweenRetries};
   }
   for (const auto& [work, kind] : retries.kinds) {
-    LogThrottle& told = retries_[work];
-    if (told.count != kind.count && now >= told.again) {
-      log_.warning(
-          "retry",
-          {{"work", work}, {"failures", kind.count - told.count}, {"why", kind.last.message()}});
-      told = {kind.count, now + kBetweenRetries};
+    LogThrottle& log_throttle = retries_[work];
+    if (log_throttle.count != kind.count && now >= log_throttle.again) {
+      log_.warning("retry", {{"work", work},
+                             {"failures", kind.count - log_throttle.count},
+                             {"why", kind.last.message()}});
+      log_throttle = {kind.count, now + kBetweenRetries};
     }
   }
 }

@@ -14,7 +14,7 @@
 
 #include "http/admin.h"
 #include "node/runtime/context.h"
-#include "server/log.h"
+#include "server/logger.h"
 
 namespace quorate::server {
 
@@ -24,7 +24,7 @@ class ClusterEventLogger {
   static constexpr Duration kBetweenRetries = Duration::seconds(10);
 
   // `log` must outlive this object.
-  explicit ClusterEventLogger(const Log& log) : log_(log) {}
+  explicit ClusterEventLogger(const Logger& log) : log_(log) {}
 
   void observe(const http::ClusterStatus& status);
   void observe(const node::Counters& counters, const node::BackgroundFailures& retries,
@@ -50,7 +50,7 @@ class ClusterEventLogger {
   void check_leaders(const http::ClusterStatus& status);
   void check_warnings(const http::ClusterStatus& status);
 
-  const Log& log_;
+  const Logger& log_;
   std::map<NodeId, Peer> peers_;
   std::map<GroupId, NodeId> leaders_;
   std::map<std::string, int> warnings_;  // for each warning, the polls in a row that showed it

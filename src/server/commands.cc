@@ -7,8 +7,8 @@
 #include <iostream>
 
 #include "cli/arguments.h"
+#include "cli/command_context.h"
 #include "cli/files.h"
-#include "cli/session.h"
 #include "server/access/audit.h"
 #include "server/access/certificates.h"
 
@@ -52,14 +52,14 @@ Exit codes: 0 complete and unchanged; 1 changed, incomplete or unreadable; 2
 wrong command line.
 )";
 
-constexpr cli::Flag kAuditFlags[] = {{"--after", "CHAIN", ""}, {"--with", "CHAIN", ""}};
+constexpr cli::FlagSpec kAuditFlags[] = {{"--after", "CHAIN", ""}, {"--with", "CHAIN", ""}};
 
 bool is_chain(const std::string& text) {
   return text.size() == kAuditStart.size() &&
          text.find_first_not_of("0123456789abcdef") == std::string::npos;
 }
 
-Status check_audit_file(const std::string& path, AuditCheck& check) {
+Status check_audit_file(const std::string& path, AuditLogVerifier& check) {
   std::error_code error;
   const bool is_directory = std::filesystem::is_directory(path, error);
   const std::vector<std::string> files =
@@ -95,8 +95,8 @@ int audit_main(const Words& words) {
   if (!arguments.ok()) {
     return wrong_usage("audit", arguments.status().message());
   }
-  const AuditCheck::KnownHashes known = {arguments->value("--after").value_or(""),
-                                         arguments->value("--with").value_or("")};
+  const AuditLogVerifier::KnownHashes known = {arguments->value("--after").value_or(""),
+                                               arguments->value("--with").value_or("")};
   for (const auto& [flag, chain] : arguments->flags) {
     if (!is_chain(chain)) {
       return wrong_usage("audit", flag + " must be a chain value of 64 hexadecimal digits");
@@ -105,7 +105,7 @@ int audit_main(const Words& words) {
   if (arguments->words.empty()) {
     return wrong_usage("audit", "audit verify needs a directory or files");
   }
-  AuditCheck check(known);
+  AuditLogVerifier check(known);
   for (const std::string& path : arguments->words) {
     if (const Status status = check_audit_file(path, check); !status.ok()) {
       return failed(status);
@@ -142,7 +142,7 @@ Copy node-1.pem and node-1.key to the node, which loads them within seconds.
 Exit codes: 0 done; 1 failed; 2 wrong command line.
 )";
 
-constexpr cli::Flag kCertsFlags[] = {{"--dir", "DIR", ""}, {"--hosts", "HOST,...", ""}};
+constexpr cli::FlagSpec kCertsFlags[] = {{"--dir", "DIR", ""}, {"--hosts", "HOST,...", ""}};
 
 bool is_number(const std::string& text) {
   uint32_t number = 0;
@@ -177,7 +177,7 @@ int show(const std::string& directory) {
   return 0;
 }
 
-int make(const std::string& directory, const CertificateRequest& request) {
+int make(const std::string& directory, const CertificateSpec& request) {
   Status status = ensure_authority(directory);
   if (status.ok()) {
     status = make_certificate(directory, request);
@@ -230,8 +230,8 @@ int certs_main(const Words& words) {
       cli::split_nodes(arguments->value("--hosts").value_or("localhost,127.0.0.1"));
   for (const std::string& word : arguments->words) {
     const std::string stem = (nodes ? "node-" : "client-") + word;
-    const CertificateRequest request = {stem, nodes ? stem : word,
-                                        nodes ? hosts : std::vector<std::string>(), nodes};
+    const CertificateSpec request = {stem, nodes ? stem : word,
+                                     nodes ? hosts : std::vector<std::string>(), nodes};
     if (const int code = make(directory, request); code != 0) {
       return code;
     }

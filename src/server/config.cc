@@ -20,11 +20,11 @@ bool is_bare(char c) {
          c == '-' || c == '.';
 }
 
-class Parser {
+class ConfigFileParser {
  public:
-  Parser(std::string_view text, std::string_view file) : text_(text), file_(file) {}
+  ConfigFileParser(std::string_view text, std::string_view file) : text_(text), file_(file) {}
 
-  ParsedFile run() {
+  ParsedConfigFile run() {
     for (skip_blank(true); at_ < text_.size(); skip_blank(true)) {
       name_.clear();
       within_ = SkipExtent::kLine;
@@ -123,7 +123,7 @@ class Parser {
   }
 
   Status setting() {
-    Setting setting;
+    ParsedSetting setting;
     setting.origin = origin();
     const std::string name = bare();
     skip_blank(false);
@@ -142,8 +142,9 @@ class Parser {
     } else {
       RETURN_IF_ERROR(value(setting));
     }
-    const auto other = std::find_if(out_.settings.begin(), out_.settings.end(),
-                                    [this](const Setting& each) { return each.name == name_; });
+    const auto other =
+        std::find_if(out_.settings.begin(), out_.settings.end(),
+                     [this](const ParsedSetting& each) { return each.name == name_; });
     if (other != out_.settings.end()) {
       return wrong("'" + name_ + "' was set at " + other->origin + " already");
     }
@@ -151,7 +152,7 @@ class Parser {
     return Status::success();
   }
 
-  Status list(Setting& setting) {
+  Status list(ParsedSetting& setting) {
     setting.list = true;
     within_ = SkipExtent::kList;
     skip_blank(true);
@@ -167,7 +168,7 @@ class Parser {
     return Status::success();
   }
 
-  Status value(Setting& setting) {
+  Status value(ParsedSetting& setting) {
     if (consume('"')) {
       return quoted(setting);
     }
@@ -183,7 +184,7 @@ class Parser {
     return Status::success();
   }
 
-  Status quoted(Setting& setting) {
+  Status quoted(ParsedSetting& setting) {
     std::string text;
     while (at_ < text_.size() && text_[at_] != '\n') {
       const char c = text_[at_++];
@@ -221,13 +222,13 @@ class Parser {
   std::string section_;
   std::string name_;  // the name of the setting being parsed
   SkipExtent within_ = SkipExtent::kLine;
-  ParsedFile out_;
+  ParsedConfigFile out_;
 };
 
 }  // namespace
 
-ParsedFile parse_config_file(std::string_view text, std::string_view file) {
-  return Parser(text, file).run();
+ParsedConfigFile parse_config_file(std::string_view text, std::string_view file) {
+  return ConfigFileParser(text, file).run();
 }
 
 namespace {
@@ -263,8 +264,8 @@ std::vector<std::string> split(std::string_view text) {
   return parts;
 }
 
-Setting from_text(const ConfigKey& key, std::string_view text, std::string origin) {
-  Setting setting{std::string(key.name), {}, key.list, std::move(origin)};
+ParsedSetting from_text(const ConfigKeySpec& key, std::string_view text, std::string origin) {
+  ParsedSetting setting{std::string(key.name), {}, key.list, std::move(origin)};
   if (key.list) {
     setting.values = split(text);
   } else {
@@ -282,11 +283,11 @@ class SettingsCollector {
     problems_ += origin + ": " + text;
   }
 
-  void add(Setting setting) {
-    const ConfigKey* key = find_config_key(setting.name);
+  void add(ParsedSetting setting) {
+    const ConfigKeySpec* key = find_config_key(setting.name);
     if (key == nullptr) {
       std::vector<std::string_view> known;
-      for (const ConfigKey& each : config_keys()) {
+      for (const ConfigKeySpec& each : config_keys()) {
         known.push_back(each.name);
       }
       const std::string meant(closest(setting.name, known));
@@ -317,7 +318,7 @@ class SettingsCollector {
       }
       const auto key =
           std::find_if(config_keys().begin(), config_keys().end(),
-                       [&flag](const ConfigKey& each) { return flag_of(each.name) == flag; });
+                       [&flag](const ConfigKeySpec& each) { return flag_of(each.name) == flag; });
       if (key == config_keys().end()) {
         unknown_flag(flag);
         // Skip the unknown flag's value, so that it is not reported as a second error.
@@ -337,13 +338,13 @@ class SettingsCollector {
   // Applies the settings in the order of config_keys(), regardless of their source. So
   // consensus.preset, which sets several timeouts, is applied before the settings that override it.
   void apply(Config& config) {
-    for (const ConfigKey& key : config_keys()) {
+    for (const ConfigKeySpec& key : config_keys()) {
       const auto at = settings_.find(key.name);
       if (at == settings_.end()) {
         continue;
       }
       // If a setting has no default, an empty value means "not set".
-      const Setting& setting = at->second;
+      const ParsedSetting& setting = at->second;
       const bool unset = !key.list && setting.values[0].empty() && key.fallback.empty();
       if (const Status status = unset ? Status::success() : key.set(config, setting.values);
           !status.ok()) {
@@ -353,7 +354,7 @@ class SettingsCollector {
     }
   }
 
-  [[nodiscard]] const std::map<std::string, Setting, std::less<>>& settings() const {
+  [[nodiscard]] const std::map<std::string, ParsedSetting, std::less<>>& settings() const {
     return settings_;
   }
   [[nodiscard]] const std::string& problems() const { return problems_; }
@@ -368,35 +369,35 @@ class SettingsCollector {
  private:
   void unknown_flag(const std::string& flag) {
     std::vector<std::string> flags;
-    for (const ConfigKey& each : config_keys()) {
+    for (const ConfigKeySpec& each : config_keys()) {
       flags.push_back(flag_of(each.name));
     }
     const std::string meant(closest(flag, {flags.begin(), flags.end()}));
     problem(flag, "no such flag" + (meant.empty() ? "" : "; did you mean " + meant + "?"));
   }
 
-  std::map<std::string, Setting, std::less<>> settings_;
+  std::map<std::string, ParsedSetting, std::less<>> settings_;
   std::string problems_;
   std::set<std::string> broken_;
 };
 
 SettingsCollector collect(const ConfigSources& sources) {
   SettingsCollector collector;
-  for (const ConfigKey& key : config_keys()) {
+  for (const ConfigKeySpec& key : config_keys()) {
     collector.add(from_text(key, key.fallback, "default"));
   }
   if (!sources.file_text.empty()) {
-    ParsedFile file = parse_config_file(sources.file_text, sources.file_name);
-    for (Setting& setting : file.settings) {
+    ParsedConfigFile file = parse_config_file(sources.file_text, sources.file_name);
+    for (ParsedSetting& setting : file.settings) {
       collector.add(std::move(setting));
     }
-    for (const FileProblem& problem : file.problems) {
+    for (const ConfigFileError& problem : file.problems) {
       collector.problem(problem.origin, problem.text);
       collector.leave_out(problem.name);
     }
   }
   if (sources.environment) {
-    for (const ConfigKey& key : config_keys()) {
+    for (const ConfigKeySpec& key : config_keys()) {
       const std::string variable = variable_of(key.name);
       if (const std::optional<std::string> value = sources.environment(variable)) {
         collector.add(from_text(key, *value, variable));
@@ -540,13 +541,13 @@ void find_advertised(const std::string& host_name, Config& config, SettingsColle
   const auto own =
       std::find_if(config.cluster_nodes.begin(), config.cluster_nodes.end(),
                    [&config](const ClusterNode& each) { return each.id == config.node; });
-  const auto fill = [&](const char* name, const Address& listen, std::optional<Address>& told,
-                        std::optional<Address> known) {
-    if (told.has_value() || !is_any(listen)) {
+  const auto fill = [&](const char* name, const Address& listen,
+                        std::optional<Address>& advertise_address, std::optional<Address> known) {
+    if (advertise_address.has_value() || !is_any(listen)) {
       return;
     }
-    told = std::move(known);
-    if (!told.has_value()) {
+    advertise_address = std::move(known);
+    if (!advertise_address.has_value()) {
       collector.problem(
           std::string(name) + ".advertise",
           "must be set: " + std::string(name) + ".listen is " + listen.text() +
@@ -591,7 +592,7 @@ std::string quoted(const std::string& value) {
   return text + '"';
 }
 
-std::string shown(const ConfigKey& key, const Setting& setting) {
+std::string shown(const ConfigKeySpec& key, const ParsedSetting& setting) {
   if (key.list) {
     std::string text;
     for (const std::string& value : setting.values) {
@@ -686,7 +687,7 @@ std::vector<std::string> doubts_about_variables(const std::vector<std::string>& 
   std::vector<std::string> names = {"QUORATE_NODES",      "QUORATE_TOKEN",     "QUORATE_USER",
                                     "QUORATE_PASSWORD",   "QUORATE_LOCK_NAME", "QUORATE_LOCK_TOKEN",
                                     "QUORATE_LOCK_OWNER", "QUORATE_JOBS"};
-  for (const ConfigKey& key : config_keys()) {
+  for (const ConfigKeySpec& key : config_keys()) {
     names.push_back(variable_of(key.name));
   }
   std::vector<std::string> doubts;
@@ -709,7 +710,7 @@ std::string show_config(const ConfigSources& sources) {
   const SettingsCollector collector = collect(sources);
   std::string text;
   std::string_view section;
-  for (const ConfigKey& key : config_keys()) {
+  for (const ConfigKeySpec& key : config_keys()) {
     const size_t dot = key.name.find('.');
     std::string_view own = "";
     if (dot != std::string_view::npos) {
@@ -719,7 +720,7 @@ std::string show_config(const ConfigSources& sources) {
       section = own;
       text.append("\n[").append(section).append("]\n");
     }
-    const Setting& setting = collector.settings().find(key.name)->second;
+    const ParsedSetting& setting = collector.settings().find(key.name)->second;
     const std::string_view bare =
         dot == std::string_view::npos ? key.name : key.name.substr(dot + 1);
     text.append(bare).append(" = ").append(shown(key, setting));
@@ -730,7 +731,7 @@ std::string show_config(const ConfigSources& sources) {
 
 std::string config_table() {
   std::string text = "| key | type | default | what it does |\n|---|---|---|---|\n";
-  for (const ConfigKey& key : config_keys()) {
+  for (const ConfigKeySpec& key : config_keys()) {
     text.append("| `").append(key.name).append("` | ").append(key.type).append(" | ");
     text.append(key.fallback.empty() ? "" : "`" + std::string(key.fallback) + "`").append(" | ");
     text.append(key.help).append(" |\n");

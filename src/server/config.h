@@ -34,28 +34,28 @@ namespace quorate::server {
 // This is a subset of TOML. A line that is not understood is an error, and is never skipped
 // silently. Parsing continues after an error, so that all errors are reported at once.
 
-struct Setting {
+struct ParsedSetting {
   std::string name;                 // with its section: "http.listen"
   std::vector<std::string> values;  // one, unless it is a list
   bool list = false;
   std::string origin;  // where it was set: "quorate.conf:12", "--http-listen"
 };
 
-struct FileProblem {
+struct ConfigFileError {
   std::string origin;
   std::string text;
   std::string name;  // the affected setting; may be empty
 };
 
-struct ParsedFile {
-  std::vector<Setting> settings;  // no name appears twice
-  std::vector<FileProblem> problems;
-  std::vector<Setting> sections;  // the headings, without values
+struct ParsedConfigFile {
+  std::vector<ParsedSetting> settings;  // no name appears twice
+  std::vector<ConfigFileError> problems;
+  std::vector<ParsedSetting> sections;  // the headings, without values
 };
 
 // Parses the text of a configuration file. `file` is its name, which is only used in the `origin`
 // of settings and problems.
-[[nodiscard]] ParsedFile parse_config_file(std::string_view text, std::string_view file);
+[[nodiscard]] ParsedConfigFile parse_config_file(std::string_view text, std::string_view file);
 
 enum class LogLevel : uint8_t { kInfo, kWarning, kError };
 
@@ -155,7 +155,7 @@ struct Config {
   [[nodiscard]] bool tls() const { return !tls_certificate.empty(); }
 };
 
-struct ConfigKey {
+struct ConfigKeySpec {
   std::string_view name;      // "http.listen"
   std::string_view type;      // shown in the documentation: "address", "duration", ...
   std::string_view fallback;  // the default value, without quotes
@@ -164,8 +164,8 @@ struct ConfigKey {
   bool list = false;
 };
 
-[[nodiscard]] std::span<const ConfigKey> config_keys();
-[[nodiscard]] const ConfigKey* find_config_key(std::string_view name);
+[[nodiscard]] std::span<const ConfigKeySpec> config_keys();
+[[nodiscard]] const ConfigKeySpec* find_config_key(std::string_view name);
 // These return the environment variable and the flag for a setting. For "http.listen" they are
 // "QUORATE_HTTP_LISTEN" and "--http-listen".
 [[nodiscard]] std::string variable_of(std::string_view name);

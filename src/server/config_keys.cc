@@ -272,7 +272,7 @@ Status set_level(Config& config, const SettingValues& values) {
   return Status::success();
 }
 
-constexpr ConfigKey kKeys[] = {
+constexpr ConfigKeySpec kKeys[] = {
     {"node", "number", "1", "The number of this node. Never reuse the number of a removed node.",
      count<&Config::node, 1, UINT32_MAX>},
     {"data", "path", "data", "The directory for the persistent data of this node.", set_data},
@@ -479,11 +479,11 @@ constexpr ConfigKey kKeys[] = {
 
 }  // namespace
 
-std::span<const ConfigKey> config_keys() { return kKeys; }
+std::span<const ConfigKeySpec> config_keys() { return kKeys; }
 
-const ConfigKey* find_config_key(std::string_view name) {
+const ConfigKeySpec* find_config_key(std::string_view name) {
   const auto at = std::find_if(std::begin(kKeys), std::end(kKeys),
-                               [name](const ConfigKey& key) { return key.name == name; });
+                               [name](const ConfigKeySpec& key) { return key.name == name; });
   return at == std::end(kKeys) ? nullptr : at;
 }
 

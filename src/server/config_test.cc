@@ -9,7 +9,7 @@
 #include <iterator>
 
 #include "base/prng.h"
-#include "server/log.h"
+#include "server/logger.h"
 #include "server/node_runtime.h"
 #include "testing/seed.h"
 #include "testing/tree.h"
@@ -96,11 +96,13 @@ TEST(config, a_node_on_a_wildcard_address_advertises_its_address_from_the_member
   EXPECT_EQ(config->raft_advertise->text(), "b:9002");
   EXPECT_EQ(config->http_advertise->text(), "b:8001");
   EXPECT_EQ(config->resp_advertise->text(), "b:7001");
-  const Result<Config> told = load("", {"--http-listen", "0.0.0.0:8001", "--http-advertise", "c:1",
-                                        "--cluster-nodes", "1=a:9001,http=a:8009"});
-  ASSERT_TRUE(told.ok()) << told.status().message();
-  EXPECT_EQ(told->http_advertise->text(), "c:1") << "what is said counts before what is known";
-  EXPECT_FALSE(told->raft_advertise.has_value()) << "it listens where others find it";
+  const Result<Config> with_advertise =
+      load("", {"--http-listen", "0.0.0.0:8001", "--http-advertise", "c:1", "--cluster-nodes",
+                "1=a:9001,http=a:8009"});
+  ASSERT_TRUE(with_advertise.ok()) << with_advertise.status().message();
+  EXPECT_EQ(with_advertise->http_advertise->text(), "c:1")
+      << "what is said counts before what is known";
+  EXPECT_FALSE(with_advertise->raft_advertise.has_value()) << "it listens where others find it";
 }
 
 TEST(config, a_single_node_advertises_its_host_name) {
@@ -303,14 +305,14 @@ TEST(config, arbitrary_text_is_parsed_or_refused) {
     for (uint64_t n = prng.below(30); n > 0; --n) {
       text += alphabet[prng.below(alphabet.size())];
     }
-    for (const FileProblem& problem : parse_config_file(text, "f").problems) {
+    for (const ConfigFileError& problem : parse_config_file(text, "f").problems) {
       EXPECT_FALSE(problem.text.empty());
     }
   }
 }
 
 TEST(config, every_setting_accepts_its_own_default) {
-  for (const ConfigKey& key : config_keys()) {
+  for (const ConfigKeySpec& key : config_keys()) {
     EXPECT_FALSE(key.help.empty()) << key.name;
     Config config;
     if (!key.fallback.empty()) {
@@ -338,8 +340,8 @@ TEST(log, a_line_holds_time_level_event_and_fields) {
   const FixedClock clock;
   std::string lines;
   const auto sink = [&lines](std::string_view line) { lines += line; };
-  const Log log(clock, LogLevel::kInfo, sink);
-  Log(clock, LogLevel::kWarning, sink).info("hidden");
+  const Logger log(clock, LogLevel::kInfo, sink);
+  Logger(clock, LogLevel::kWarning, sink).info("hidden");
   log.info("start", {{"node", 3}, {"data", "/tmp/a b"}, {"empty", ""}});
   log.warning("odd", {{"text", "a\"b\n\x01"}, {"plain", "x:1/y"}});
   EXPECT_EQ(lines,

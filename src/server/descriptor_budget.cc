@@ -44,7 +44,7 @@ Status check_descriptor_limit(uint64_t limit, bool owns_process) {
 }
 
 Result<DescriptorBudget> divide_descriptors(const Config& config,
-                                            const DescriptorBudget::Process& process) {
+                                            const DescriptorBudget::ProcessProfile& process) {
   RETURN_IF_ERROR(check_descriptor_limit(process.limit, process.is_owned));
   const uint64_t total = process.is_owned ? process.limit : process.limit / 2;
   DescriptorBudget budget;

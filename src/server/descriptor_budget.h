@@ -17,7 +17,7 @@
 namespace quorate::server {
 
 struct DescriptorBudget {
-  struct Process {
+  struct ProcessProfile {
     uint64_t limit = 0;    // the soft limit on file descriptors
     bool is_owned = true;  // false for an embedded node, which leaves half to its host
     bool has_http = true;
@@ -36,7 +36,7 @@ struct DescriptorBudget {
 [[nodiscard]] Status check_descriptor_limit(uint64_t limit, bool owns_process);
 
 // Fails like check_descriptor_limit().
-[[nodiscard]] Result<DescriptorBudget> divide_descriptors(const Config& config,
-                                                          const DescriptorBudget::Process& process);
+[[nodiscard]] Result<DescriptorBudget> divide_descriptors(
+    const Config& config, const DescriptorBudget::ProcessProfile& process);
 
 }  // namespace quorate::server

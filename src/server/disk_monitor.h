@@ -16,7 +16,7 @@
 #include "base/metrics.h"
 #include "node/node.h"
 #include "server/config.h"
-#include "server/log.h"
+#include "server/logger.h"
 
 namespace quorate::server {
 
@@ -27,7 +27,7 @@ class DiskMonitor {
     const Config& config;
     node::Node& node;
     Metrics& metrics;
-    const Log& log;
+    const Logger& log;
   };
   explicit DiskMonitor(const Dependencies& deps) : deps_(deps) {}
 

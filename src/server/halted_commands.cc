@@ -9,7 +9,7 @@
 #include "base/codec.h"
 #include "resp/diagnostics.h"
 #include "server/kv_work.h"
-#include "server/long_commands.h"
+#include "server/long_command_monitor.h"
 
 namespace quorate::server {
 namespace {
@@ -18,9 +18,9 @@ constexpr char kSkipPrefix[] = "skip-";
 constexpr char kSkippedPrefix[] = "skipped-";
 
 // Writes text to a file in small pieces, because the node may have crashed for lack of memory.
-class CommandFile {
+class CommandDumpWriter {
  public:
-  explicit CommandFile(env::File& file) : file_(file) {}
+  explicit CommandDumpWriter(env::File& file) : file_(file) {}
 
   void add_text(std::string_view text) {
     text_.append(text);
@@ -113,9 +113,9 @@ Result<std::string> save_command(env::Disk& disk, const node::CommandId& id,
   const std::string name = "command-" + id.text() + ".txt";
   const Result<std::unique_ptr<env::File>> file = disk.open(name, env::OpenMode::kCreate);
   RETURN_IF_ERROR(file);
-  CommandFile out(**file);
+  CommandDumpWriter out(**file);
   out.add_text("# " + name_of_command(command) + "\n");
-  if (const std::optional<RedisCommands> run = redis_commands_in(command)) {
+  if (const std::optional<RedisCommandsView> run = redis_commands_in(command)) {
     out.add_text("# keyspace id " + std::to_string(run->keyspace) + ", database " +
                  std::to_string(run->db) + "\n");
     for (const std::string_view key : run->tested_keys) {

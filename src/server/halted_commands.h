@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The files in the data directory that concern a command which crashes the node (crash_guard.h):
+// The files in the data directory that concern a command which crashes the node
+// (crash_loop_guard.h):
 //
 //   command-G-I-P.txt        written by the node: the command, so that the operator can read it
 //   skip-G-I-P.CHECKSUM      written by the operator: the node must not apply the command

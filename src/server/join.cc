@@ -89,7 +89,7 @@ uint32_t usable_process_id(const json::object& status, const Config& config) {
   return usable;
 }
 
-Result<json::object> learn(const client::Answer& answer, Config& config) {
+Result<json::object> learn(const client::HttpResponse& answer, Config& config) {
   const Status odd(Code::kInternal, answer.node + " returned an invalid cluster status");
   boost::system::error_code error;
   json::value body = json::parse(answer.body, error);
@@ -146,21 +146,21 @@ Status announce(client::HttpClient& client, const Config& config) {
 
 }  // namespace
 
-Status join_cluster(Config& config, const Log& log) {
+Status join_cluster(Config& config, const Logger& log) {
   std::error_code ignored;
   if (config.cluster_join.empty() || std::filesystem::exists(config.data + "/wal", ignored)) {
     return Status::success();
   }
   client::Options options = client_options(config);
-  options.on_retry = [&log, said = false](const Status& last, Duration) mutable {
-    if (!said) {
+  options.on_retry = [&log, has_warned = false](const Status& last, Duration) mutable {
+    if (!has_warned) {
       log.warning("join", {{"waits_for", last.message()}});
-      said = true;
+      has_warned = true;
     }
   };
   client::HttpClient client(std::move(options));
   for (int attempt = 1;; ++attempt) {
-    const Result<client::Answer> status =
+    const Result<client::HttpResponse> status =
         client.call({.target = "/cluster/status", .idempotent = true});
     RETURN_IF_ERROR(status);
     const Result<json::object> cluster = learn(*status, config);

@@ -6,7 +6,7 @@
 
 #include "base/status.h"
 #include "server/config.h"
-#include "server/log.h"
+#include "server/logger.h"
 
 namespace quorate::server {
 
@@ -14,6 +14,6 @@ namespace quorate::server {
 // idempotent, and does nothing if the data directory already has a log. On a machine with several
 // node processes, only the first has a configured id. This function chooses the ids of the others:
 // each keeps its previous id, unless that id was removed from the cluster.
-[[nodiscard]] Status join_cluster(Config& config, const Log& log);
+[[nodiscard]] Status join_cluster(Config& config, const Logger& log);
 
 }  // namespace quorate::server

@@ -135,7 +135,7 @@ class ReadSizeEstimator {
   template <class Query>
   [[nodiscard]] kv::Answer without_values(Query query) const {
     if (!query.with_values ||
-        state_.usage(query.keyspace).bytes < node::HeavyCommands::kHeavyBytes) {
+        state_.usage(query.keyspace).bytes < node::HeavyCommandQueue::kHeavyBytes) {
       return Status::success();
     }
     query.with_values = false;
@@ -237,7 +237,7 @@ std::string name_of_run(const kv::RedisBatch& run) {
 
 }  // namespace
 
-std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command) {
+std::optional<RedisCommandsView> redis_commands_in(const state::BatchCommand& command) {
   const std::optional<kv::RedisBatch> run = redis_run_in(command);
   if (!run.has_value()) {
     return std::nullopt;
@@ -249,14 +249,14 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
   for (const kv::Compare& compare : run->compares) {
     tested_keys.push_back(compare.key);
   }
-  return RedisCommands{.name = name_of_run(*run),
-                       .tested_keys = std::move(tested_keys),
-                       .encoded = run->commands,
-                       .otherwise = run->otherwise,
-                       .keyspace = run->keyspace.value(),
-                       .db = run->db,
-                       .client = run->client,
-                       .user = run->user};
+  return RedisCommandsView{.name = name_of_run(*run),
+                           .tested_keys = std::move(tested_keys),
+                           .encoded = run->commands,
+                           .otherwise = run->otherwise,
+                           .keyspace = run->keyspace.value(),
+                           .db = run->db,
+                           .client = run->client,
+                           .user = run->user};
 }
 
 // A script is identified by the first argument of the request's first speculative command, which is

@@ -17,7 +17,7 @@ namespace quorate::server {
 
 [[nodiscard]] node::CostEstimators kv_costs();
 
-struct RedisCommands {
+struct RedisCommandsView {
   std::string name;                           // for the operator, such as "multi copy del"
   std::vector<std::string_view> tested_keys;  // by WATCH, or by the conditions of KV.TXN
   // The commands as the client's connection encoded them. Points into the BatchCommand.
@@ -29,7 +29,8 @@ struct RedisCommands {
   std::string_view user;
 };
 // Returns the Redis commands inside a command from the Raft log, or nullopt if it contains none.
-[[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);
+[[nodiscard]] std::optional<RedisCommandsView> redis_commands_in(
+    const state::BatchCommand& command);
 
 // The implementations of the members of node::Options that have the same names.
 [[nodiscard]] uint32_t flow_of_query(state::ServiceId service, std::string_view query);

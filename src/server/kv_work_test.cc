@@ -42,7 +42,7 @@ class Time final : public env::Clock, public env::Timer {
 
 // A node with a pacer and one group, which another node leads. The leader applies the commands when
 // answer() is called.
-class SlowNode final : public state::Proposer, private node::Pacer::Delegate {
+class SlowNode final : public state::Proposer, private node::LargeRequestPacer::Delegate {
  public:
   explicit SlowNode(Time& time) : context_(time, time, options_) {
     options_.costs = kv_costs();
@@ -59,7 +59,8 @@ class SlowNode final : public state::Proposer, private node::Pacer::Delegate {
       reading.emplace_back(query.body, std::move(done));
     }
   }
-  state::LocalRead read_here(GroupId group, state::ServiceId service, state::ReadMode) override {
+  state::LocalReadView read_here(GroupId group, state::ServiceId service,
+                                 state::ReadMode) override {
     return peek(group, service, true);
   }
   [[nodiscard]] uint32_t groups() const override { return 1; }
@@ -90,7 +91,7 @@ class SlowNode final : public state::Proposer, private node::Pacer::Delegate {
 
  private:
   [[nodiscard]] bool leads(GroupId) const override { return false; }
-  state::LocalRead peek(GroupId, state::ServiceId, bool must_rest) override {
+  state::LocalReadView peek(GroupId, state::ServiceId, bool must_rest) override {
     return {must_rest && is_occupied ? nullptr : machine.get(), Stamp::from_millis(1'000), {}};
   }
   void pass(std::unique_ptr<node::ForwardedRequest> request) override {
@@ -101,7 +102,7 @@ class SlowNode final : public state::Proposer, private node::Pacer::Delegate {
 
   node::Options options_;
   node::Context context_;
-  node::Pacer pacer_{context_, *this};
+  node::LargeRequestPacer pacer_{context_, *this};
 };
 
 class Paced : public ::testing::Test {

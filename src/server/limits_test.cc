@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/text.h"
-#include "resp/protocol/argument_source.h"
+#include "resp/protocol/argument_field_source.h"
 #include "server/resp_harness_test.h"
 #include "verb/schema.h"
 

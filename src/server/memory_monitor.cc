@@ -95,7 +95,7 @@ void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const 
                        "the machine or control group of this node has room for at most " +
                            std::to_string(limits_.highest) + " bytes"));
   }
-  const ObjectLifetime::Observer alive = lifetime_.observe();
+  const ObjectLifetime::AliveToken alive = lifetime_.observe();
   auto on_stored = [this, alive, bytes, done = std::move(done)](
                        const meta::Answer& stored, const state::AnswerOrigin& origin) mutable {
     if (stored.ok() && alive) {
@@ -118,7 +118,7 @@ void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const 
 }
 
 void MemoryMonitor::update_limit() {
-  const state::LocalRead here = deps_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
+  const state::LocalReadView here = deps_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
   const auto* const catalogue = state::typed<meta::State>(here.machine);
   if (catalogue != nullptr && here.origin.index >= cluster_limit_index_) {
     const std::optional<meta::CatalogObject> object =
@@ -244,7 +244,7 @@ void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
 // Returns the services whose writes must be refused for lack of memory on this node. Evictable keys
 // do not count toward the limit here. As long as eviction can free enough memory, writes are only
 // delayed, not rejected.
-node::NodeReport::MemoryPressure MemoryMonitor::own_shortage() const {
+node::HeartbeatReport::MemoryPressure MemoryMonitor::own_shortage() const {
   const uint64_t kept = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
   const uint64_t reserve = std::max(bytes_max_ / kDrainReserveParts, kDrainReserveBytesMin);
   node::Node::ServiceSet services;
@@ -257,12 +257,12 @@ node::NodeReport::MemoryPressure MemoryMonitor::own_shortage() const {
 // Refuses the writes that need more memory if this node or any live peer is over its limit. Peers
 // count because a write through this node is also stored on their replicas.
 void MemoryMonitor::refuse_growth() {
-  node::NodeReport::MemoryPressure shortage = own_shortage();
+  node::HeartbeatReport::MemoryPressure shortage = own_shortage();
   deps_.node.report_memory(shortage);
   const node::Peers& peers = deps_.node.peers();
   NodeId full = deps_.node.id();
   for (const NodeId peer : peers.all()) {
-    const node::NodeReport::MemoryPressure other = peers.report_of(peer).memory;
+    const node::HeartbeatReport::MemoryPressure other = peers.report_of(peer).memory;
     if (other.short_services != 0 && peers.is_alive(peer) && now_ >= peers_are_stale_until_) {
       if (shortage.short_services == 0) {
         full = peer;

@@ -24,7 +24,7 @@
 #include "meta/api.h"
 #include "node/node.h"
 #include "os/process.h"
-#include "server/log.h"
+#include "server/logger.h"
 
 namespace quorate::server {
 
@@ -38,7 +38,7 @@ class MemoryMonitor {
     node::Node& node;
     kv::Api& kv;
     Metrics& metrics;
-    const Log& log;
+    const Logger& log;
   };
   struct Limits {
     uint64_t configured = 0;
@@ -79,7 +79,7 @@ class MemoryMonitor {
   [[nodiscard]] bool confirm_limit();
   [[nodiscard]] Usage measure(const std::vector<GroupId>& groups) const;
   void evict(const std::vector<GroupId>& groups);
-  [[nodiscard]] node::NodeReport::MemoryPressure own_shortage() const;
+  [[nodiscard]] node::HeartbeatReport::MemoryPressure own_shortage() const;
   void refuse_growth();
   void return_freed();
   void publish_metrics() const;

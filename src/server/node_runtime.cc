@@ -18,25 +18,25 @@
 #include "resp/families.h"
 #include "resp/pipeline.h"
 #include "server/access/audit.h"
-#include "server/access/node_access.h"
 #include "server/access/node_authenticator.h"
+#include "server/access/principal_admin.h"
 #include "server/access/secrets.h"
 #include "server/access/startup_files.h"
 #include "server/admin.h"
 #include "server/all_frontends.h"
 #include "server/all_services.h"
 #include "server/backup/backups.h"
+#include "server/cache_service_host.h"
 #include "server/console/console.h"
-#include "server/declarations.h"
 #include "server/disk_monitor.h"
 #include "server/halted_commands.h"
 #include "server/kv_work.h"
-#include "server/long_commands.h"
+#include "server/long_command_monitor.h"
 #include "server/memory_monitor.h"
-#include "server/node_caches.h"
 #include "server/processes.h"
+#include "server/provisioning_spec.h"
 #include "server/resp_topology.h"
-#include "server/skip_votes.h"
+#include "server/skip_voting.h"
 #include "server/version.h"
 #include "service/cache/kv_rule.h"
 
@@ -79,10 +79,11 @@ wal::SyncPolicy sync_policy(const std::string& word) {
 }
 
 // Returns the address at which others connect to this node: the configured advertise address
-// (`told`) if there is one, and otherwise the address on which the node listens.
-std::string advertised(const std::optional<Address>& told, const Address& listen, uint16_t port) {
-  if (told) {
-    return told->text();
+// (`advertise_address`) if there is one, and otherwise the address on which the node listens.
+std::string advertised(const std::optional<Address>& advertise_address, const Address& listen,
+                       uint16_t port) {
+  if (advertise_address) {
+    return advertise_address->text();
   }
   return Address{listen.host, port}.text();
 }
@@ -109,8 +110,8 @@ MemoryMonitor::Limits memory_limits(const Config& config) {
 // least every second, and an attempt may take another second.
 constexpr Duration kLoneBootstrapDelay = Duration::millis(2'500);
 
-std::vector<node::Peer> initial_nodes(const Config& config) {
-  std::vector<node::Peer> peers;
+std::vector<node::PeerAddresses> initial_nodes(const Config& config) {
+  std::vector<node::PeerAddresses> peers;
   for (const ClusterNode& node : config.cluster_nodes) {
     peers.push_back({NodeId(node.id), node.raft.text(), node.http ? node.http->text() : "", ""});
   }
@@ -123,7 +124,7 @@ std::vector<node::Peer> initial_nodes(const Config& config) {
 
 // Returns a callback that logs the beginning of each phase of the node's startup, and then the
 // phase's progress every few seconds.
-node::Options::Progress progress_logger(const Log& log, const env::Clock& clock) {
+node::Options::Progress progress_logger(const Logger& log, const env::Clock& clock) {
   return [&log, &clock, last_step = std::string_view(), next_at = Instant()](
              std::string_view step, uint64_t done, uint64_t total) mutable {
     if (std::exchange(last_step, step) != step || clock.now() >= next_at) {
@@ -133,7 +134,7 @@ node::Options::Progress progress_logger(const Log& log, const env::Clock& clock)
   };
 }
 
-void log_recovery_notes(node::Node& node, const Log& log) {
+void log_recovery_notes(node::Node& node, const Logger& log) {
   for (const std::string& note : node.storage().notes()) {
     log.warning("recovery", {{"note", note}});
   }
@@ -184,17 +185,18 @@ node::Options node_options(const Config& config) {
   return options;
 }
 
-NodeRuntime::NodeRuntime(const Config& config, const Log& log, const Options& options)
+NodeRuntime::NodeRuntime(const Config& config, const Logger& log, const Options& options)
     : config_(config), options_(options), log_(log) {}
 
-Result<std::unique_ptr<NodeRuntime>> NodeRuntime::open(const Config& config, const Log& log,
+Result<std::unique_ptr<NodeRuntime>> NodeRuntime::open(const Config& config, const Logger& log,
                                                        const Options& options) {
   std::unique_ptr<NodeRuntime> assembly(new NodeRuntime(config, log, options));
   RETURN_IF_ERROR(assembly->reserve_descriptors());
   RETURN_IF_ERROR(assembly->open_node());
   RETURN_IF_ERROR(assembly->open_access());
   if (config.tls()) {
-    Result<std::shared_ptr<listener::Tls>> tls = listener::Tls::load(client_tls(config));
+    Result<std::shared_ptr<listener::TlsServerContext>> tls =
+        listener::TlsServerContext::load(client_tls(config));
     RETURN_IF_ERROR(tls);
     assembly->tls_ = std::move(*tls);
   }
@@ -232,10 +234,10 @@ NodeRuntime::~NodeRuntime() {
 }
 
 Status NodeRuntime::reserve_descriptors() {
-  const DescriptorBudget::Process process{.limit = os::descriptor_limit(),
-                                          .is_owned = options_.owns_process,
-                                          .has_http = options_.http,
-                                          .has_resp = options_.resp};
+  const DescriptorBudget::ProcessProfile process{.limit = os::descriptor_limit(),
+                                                 .is_owned = options_.owns_process,
+                                                 .has_http = options_.http,
+                                                 .has_resp = options_.resp};
   const Result<DescriptorBudget> budget = divide_descriptors(config_, process);
   RETURN_IF_ERROR(budget);
   descriptors_ = *budget;
@@ -340,31 +342,32 @@ Status NodeRuntime::open_node() {
       config_.resp_listen ? resp_address() : ""};
   placement.site = {config_.zone, config_.host};
   placement.evict_after = config_.cluster_replace_after;
-  placement_ = std::make_unique<node::Placement>(*node_, clock_, *loop_, placement);
+  placement_ = std::make_unique<node::PlacementDriver>(*node_, clock_, *loop_, placement);
   kv_ = std::make_unique<kv::Api>(*node_);
-  key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
+  key_groups_ = std::make_unique<DefaultKeyspaceBinder>(*node_, *kv_);
   memory_ =
       std::make_unique<MemoryMonitor>(MemoryMonitor::Dependencies{*node_, *kv_, metrics_, log_},
                                       memory_limits(config_), options_.owns_process);
   disk_monitor_ =
       std::make_unique<DiskMonitor>(DiskMonitor::Dependencies{config_, *node_, metrics_, log_});
-  long_commands_ = std::make_unique<LongCommands>(*node_, log_);
-  skip_votes_ = std::make_unique<SkipVotes>(*node_, *disk_);
+  long_commands_ = std::make_unique<LongCommandMonitor>(*node_, log_);
+  skip_votes_ = std::make_unique<SkipVoting>(*node_, *disk_);
   backups_ = std::make_unique<Backups>(Backups::Dependencies{*node_, *kv_, *placement_, log_});
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(
       NodeAdmin::Dependencies{config_, clock_, *loop_, *disk_, *net_, *packing_, *node_,
                               *placement_, *services_, metrics_, *long_commands_, *backups_});
-  caches_ = std::make_unique<NodeCaches>(services_->of<service::cache::Verbs>(), *node_,
+  caches_ =
+      std::make_unique<CacheServiceHost>(services_->of<service::cache::Verbs>(), *node_,
                                          RedisLink::Environment{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
-  console_ =
-      std::make_unique<Console>(Sampler::Dependencies{clock_, *disk_, *node_, admin_->lag(),
-                                                      *long_commands_, metrics_, router_, kVersion},
-                                *loop_, *admin_, services_->apis());
+  console_ = std::make_unique<Console>(
+      NodeMetricsSampler::Dependencies{clock_, *disk_, *node_, admin_->lag(), *long_commands_,
+                                       metrics_, router_, kVersion},
+      *loop_, *admin_, services_->apis());
   console_->set_handler(kAsksForBackup, std::bind_front(&Backups::answer, backups_.get()));
-  console_->set_handler(kAsksForSkipVote, std::bind_front(&SkipVotes::answer, skip_votes_.get()));
+  console_->set_handler(kAsksForSkipVote, std::bind_front(&SkipVoting::answer, skip_votes_.get()));
   admin_->set_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
@@ -388,7 +391,7 @@ Status NodeRuntime::check_cluster(uint64_t cluster) const {
 }
 
 Status NodeRuntime::open_access() {
-  passwords_ = std::make_unique<PasswordWorker>(*loop_);
+  passwords_ = std::make_unique<PasswordHashWorker>(*loop_);
   if (config_.access_control) {
     const Result<std::string> token = read_root_token(config_.access_root_token_file);
     RETURN_IF_ERROR(token);
@@ -401,9 +404,9 @@ Status NodeRuntime::open_access() {
     audit_->note({.caller = "", .peer = "", .action = "start", .outcome = kVersion});
     sync_audit();
   }
-  access_ = std::make_unique<NodeAccess>(
-      NodeAccess::Dependencies{node_->clock(), *placement_, *node_, *passwords_, audit_.get()});
-  Result<Declarations> declarations = read_declarations(config_);
+  access_ = std::make_unique<PrincipalAdmin>(
+      PrincipalAdmin::Dependencies{node_->clock(), *placement_, *node_, *passwords_, audit_.get()});
+  Result<ProvisioningSpec> declarations = read_declarations(config_);
   RETURN_IF_ERROR(declarations);
   provisioner_ = std::make_unique<Provisioner>(
       Provisioner::Dependencies{*kv_, *keyspaces_, *placement_, *access_, *passwords_, gate_.get(),
@@ -522,7 +525,8 @@ Status NodeRuntime::open_resp() {
   resp::Frontend::Options options = frontend_options();
   options.is_always_cluster = config_.resp_cluster;
   options.put_user = [this](const std::string& name, const std::string& password,
-                            const NodeAccess::Grants& grants, UniqueFunction<void(Status)> done) {
+                            const PrincipalAdmin::Grants& grants,
+                            UniqueFunction<void(Status)> done) {
     access_->put_user(name, password, grants, std::move(done));
   };
   options.set_memory_limit = [this](uint64_t bytes, UniqueFunction<void(const Status&)> done) {
@@ -598,7 +602,7 @@ void NodeRuntime::watch() {
   }
   if (options_.ends_by_itself && !stopping_ && placement_->may_exit()) {
     note_removal(config_, log_);
-    stop(StopScope::kStopToo);
+    stop(PeerShutdown::kStopToo);
   }
   if (const uint64_t diverged = node_->counters().replicas_diverged; diverged != diverged_logged_) {
     diverged_logged_ = diverged;
@@ -706,14 +710,14 @@ Status NodeRuntime::load_certificates() {
   return Status::success();
 }
 
-void NodeRuntime::stop(StopScope others) {
+void NodeRuntime::stop(PeerShutdown others) {
   if (stopping_) {
     log_.warning("stop", {{"how", "at once"}});
     loop_->stop();
     return;
   }
   stopping_ = true;
-  hands_over_ = others == StopScope::kGoOn;
+  hands_over_ = others == PeerShutdown::kGoOn;
   admin_->begin_stop();
   log_.info("stop", {{"leads", node_->replicas().led()}});
   const Instant now = clock_.now();
@@ -724,7 +728,7 @@ void NodeRuntime::stop(StopScope others) {
   });
   caches_->save_all();
   save_until_ = std::min(deadline, now + kHandOverMax);
-  finish_stop(others == StopScope::kStopToo ? now : std::min(deadline, now + kHandOverMax));
+  finish_stop(others == PeerShutdown::kStopToo ? now : std::min(deadline, now + kHandOverMax));
 }
 
 bool NodeRuntime::can_hand_over() const {

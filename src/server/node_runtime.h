@@ -33,9 +33,9 @@
 #include "server/access/certificate_watch.h"
 #include "server/cluster_event_logger.h"
 #include "server/config.h"
+#include "server/default_keyspace_binder.h"
 #include "server/descriptor_budget.h"
-#include "server/key_groups.h"
-#include "server/log.h"
+#include "server/logger.h"
 #include "server/services.h"
 #include "state/registry.h"
 
@@ -46,14 +46,14 @@ class Backups;
 class Console;
 class Provisioner;
 class DiskMonitor;
-class LongCommands;
-class SkipVotes;
+class LongCommandMonitor;
+class SkipVoting;
 class MemoryMonitor;
-class NodeAccess;
+class PrincipalAdmin;
 class NodeAdmin;
-class NodeCaches;
+class CacheServiceHost;
 class NodeAuthenticator;
-class PasswordWorker;
+class PasswordHashWorker;
 class RespTopology;
 
 [[nodiscard]] node::Options node_options(const Config& config);
@@ -75,7 +75,7 @@ class NodeRuntime {
 
   // `log` must outlive the NodeRuntime.
   [[nodiscard]] static Result<std::unique_ptr<NodeRuntime>> open(const Config& config,
-                                                                 const Log& log,
+                                                                 const Logger& log,
                                                                  const Options& options);
   ~NodeRuntime();
   NodeRuntime(const NodeRuntime&) = delete;
@@ -84,11 +84,11 @@ class NodeRuntime {
   // Runs the event loop until stop() has finished or loop().stop() is called. See also
   // Options::ends_by_itself.
   void run() { loop_->run(); }
-  enum class StopScope { kGoOn, kStopToo };
+  enum class PeerShutdown { kGoOn, kStopToo };
   // Shuts down gracefully: transfers leaderships (unless the other nodes stop too), finishes
   // requests in progress, and then ends run(). Takes at most Config::stop_timeout. A second call
   // stops at once.
-  void stop(StopScope others = StopScope::kGoOn);
+  void stop(PeerShutdown others = PeerShutdown::kGoOn);
   // Reloads the TLS certificate, its key and the CA certificate, and logs the result. If loading
   // fails, the previous certificates and key stay in use. Open connections are not affected. The
   // node also reloads these files automatically when they change.
@@ -118,7 +118,7 @@ class NodeRuntime {
   [[nodiscard]] uint16_t resp_port() const { return resp_port_; }
 
  private:
-  NodeRuntime(const Config& config, const Log& log, const Options& options);
+  NodeRuntime(const Config& config, const Logger& log, const Options& options);
 
   [[nodiscard]] Status reserve_descriptors();
   [[nodiscard]] Status open_net();
@@ -148,7 +148,7 @@ class NodeRuntime {
 
   const Config config_;
   const Options options_;
-  const Log& log_;
+  const Logger& log_;
   CertificateWatch certificate_watch_{
       std::vector{config_.tls_authority, config_.tls_certificate, config_.tls_key}};
   DescriptorBudget descriptors_;
@@ -164,22 +164,22 @@ class NodeRuntime {
   std::unique_ptr<node::Node> node_;
   std::unique_ptr<MemoryMonitor> memory_;
   std::unique_ptr<DiskMonitor> disk_monitor_;
-  std::unique_ptr<LongCommands> long_commands_;
-  std::unique_ptr<SkipVotes> skip_votes_;
-  std::unique_ptr<node::Placement> placement_;
+  std::unique_ptr<LongCommandMonitor> long_commands_;
+  std::unique_ptr<SkipVoting> skip_votes_;
+  std::unique_ptr<node::PlacementDriver> placement_;
   std::unique_ptr<Backups> backups_;
   std::unique_ptr<Services> services_;
-  std::unique_ptr<NodeCaches> caches_;
+  std::unique_ptr<CacheServiceHost> caches_;
   std::unique_ptr<NodeAdmin> admin_;
   std::unique_ptr<Console> console_;
-  std::unique_ptr<PasswordWorker> passwords_;
+  std::unique_ptr<PasswordHashWorker> passwords_;
   std::unique_ptr<AuditLog> audit_;  // Null if access control is off; `gate_` is then null too.
   std::unique_ptr<NodeAuthenticator> gate_;
-  std::unique_ptr<NodeAccess> access_;
+  std::unique_ptr<PrincipalAdmin> access_;
   std::unique_ptr<kv::Api> kv_;
-  std::unique_ptr<KeyGroups> key_groups_;  // tells kv_ which groups store the keys
+  std::unique_ptr<DefaultKeyspaceBinder> key_groups_;  // tells kv_ which groups store the keys
   std::unique_ptr<kv::Keyspaces> keyspaces_;
-  std::shared_ptr<listener::Tls> tls_;  // for clients; null without TLS
+  std::shared_ptr<listener::TlsServerContext> tls_;  // for clients; null without TLS
   http::Router router_;
   std::unique_ptr<http::Server> http_;
   uint16_t http_port_ = 0;

@@ -51,8 +51,8 @@ TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
   const Stamp wall;
   const listener::FakeClock clock(wall);
   std::string lines;
-  const Log log(clock, LogLevel::kInfo,
-                [&lines](std::string_view line) { lines += line.substr(line.find(' ') + 1); });
+  const Logger log(clock, LogLevel::kInfo,
+                   [&lines](std::string_view line) { lines += line.substr(line.find(' ') + 1); });
   ClusterEventLogger chronicle(log);
   ClusterStatus status = status_with({true, true, true});
   chronicle.observe(status);
@@ -84,7 +84,7 @@ TEST(removal_message, only_the_first_of_several_processes_on_a_host_is_told_to_k
     const Stamp wall;
     const listener::FakeClock clock(wall);
     std::string text;
-    const Log log(clock, LogLevel::kInfo, [&text](std::string_view line) { text += line; });
+    const Logger log(clock, LogLevel::kInfo, [&text](std::string_view line) { text += line; });
     Config config;
     config.processes = processes;
     config.node = node;

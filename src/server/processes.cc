@@ -63,7 +63,7 @@ Status check_ports(const Config& machine) {
 
 class Supervisor {
  public:
-  Supervisor(const Config& machine, const Log& log, const std::function<int(Config)>& serve)
+  Supervisor(const Config& machine, const Logger& log, const std::function<int(Config)>& serve)
       : machine_(machine), log_(log), serve_(serve), children_(machine.processes) {
     sigemptyset(&awaited_);
     for (const int signal : {SIGTERM, SIGINT, SIGUSR1, SIGHUP, SIGCHLD}) {
@@ -175,7 +175,7 @@ class Supervisor {
   [[nodiscard]] Instant later() const { return clock_.now() + kRestartPause; }
 
   const Config& machine_;
-  const Log& log_;
+  const Logger& log_;
   const std::function<int(Config)>& serve_;
   const os::Clock clock_;
   const Instant begun_ = clock_.now();
@@ -239,7 +239,7 @@ std::vector<NodeId> siblings_of(const Config& process, const meta::ClusterMap* m
   return siblings;
 }
 
-void note_removal(const Config& process, const Log& log) {
+void note_removal(const Config& process, const Logger& log) {
   const bool has_siblings = process.processes > 1;
   const bool is_first = has_siblings && !is_additional_process(process);
   log.warning("removed", {{"node", process.node},
@@ -268,7 +268,7 @@ Status check_process_directories(const Config& machine) {
   return Status::success();
 }
 
-int supervise(const Config& machine, const Log& log, const std::function<int(Config)>& serve) {
+int supervise(const Config& machine, const Logger& log, const std::function<int(Config)>& serve) {
   if (const Status status = check_ports(machine); !status.ok()) {
     log.error("failed", {{"why", status.message()}});
     return kExitFailed;

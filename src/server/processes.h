@@ -23,7 +23,7 @@
 #include "base/limits.h"
 #include "meta/types.h"
 #include "server/config.h"
-#include "server/log.h"
+#include "server/logger.h"
 
 namespace quorate::server {
 
@@ -43,13 +43,13 @@ void renumber_process(Config& process, uint32_t node);
 // Logs that the node was removed from its cluster. If the machine has several processes, this
 // function also leaves a marker file in the data directory, so that the supervisor does not restart
 // the removed process.
-void note_removal(const Config& process, const Log& log);
+void note_removal(const Config& process, const Logger& log);
 // Fails if the data directory has data for more processes than the setting `processes` would start.
 [[nodiscard]] Status check_process_directories(const Config& machine);
 
 // Forks a child for each process, which calls `serve`, and restarts children that die. Returns the
 // exit code. REQUIRES: this process has no other thread.
-[[nodiscard]] int supervise(const Config& machine, const Log& log,
+[[nodiscard]] int supervise(const Config& machine, const Logger& log,
                             const std::function<int(Config)>& serve);
 
 struct MetricsOfNode {

@@ -99,8 +99,8 @@ resp::ClusterView RespTopology::view() {
   return view;
 }
 
-resp::SlotsView RespTopology::slots_of(const meta::Group& group) const {
-  resp::SlotsView slots;
+resp::SlotRangeView RespTopology::slots_of(const meta::Group& group) const {
+  resp::SlotRangeView slots;
   slots.group = group.id;
   slots.first = static_cast<uint16_t>(group.slot_begin);
   slots.last = static_cast<uint16_t>(group.slot_end - 1);

@@ -17,7 +17,8 @@ class RespTopology final : public resp::Topology {
  public:
   // The references must outlive this object. `self` is this node's address for Redis clients, and
   // `sentinel` that of its Sentinel port, if it has one.
-  RespTopology(node::Node& node, node::Placement& placement, std::string self, std::string sentinel)
+  RespTopology(node::Node& node, node::PlacementDriver& placement, std::string self,
+               std::string sentinel)
       : node_(node),
         placement_(placement),
         self_(std::move(self)),
@@ -44,10 +45,10 @@ class RespTopology final : public resp::Topology {
   // it calls `done` at the first non-empty response instead of waiting for all nodes.
   void ask_others(std::string_view question, bool takes_first,
                   UniqueFunction<void(const std::vector<Response>&)> done);
-  [[nodiscard]] resp::SlotsView slots_of(const meta::Group& group) const;
+  [[nodiscard]] resp::SlotRangeView slots_of(const meta::Group& group) const;
 
   node::Node& node_;
-  node::Placement& placement_;
+  node::PlacementDriver& placement_;
   const std::string self_;
   const std::string sentinel_;
 };

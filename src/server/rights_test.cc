@@ -92,7 +92,7 @@ TEST(rights, each_command_needs_the_rights_that_the_table_lists) {
   std::string table =
       "# The rights that each verb needs. {field}: over that name; *: over all names.\n"
       "# Some options need more, such as those that return an old value.\n";
-  add_rights("kv", static_cast<const kv::Request*>(nullptr), table);
+  add_rights("kv", static_cast<const kv::TranslatedRequest*>(nullptr), table);
   add_rights<kv::State>("kv", table);
   add_rights<service::lock::State>("lock", table);
   add_rights<service::queue::State>("queue", table);

@@ -12,17 +12,17 @@
 
 #include "cli/files.h"
 #include "cli/table.h"
-#include "node/runtime/crash_guard.h"
+#include "node/runtime/crash_loop_guard.h"
 #include "os/loop.h"
 #include "os/process.h"
 #include "server/access/certificates.h"
 #include "server/access/startup_files.h"
 #include "server/commands.h"
-#include "server/declarations.h"
 #include "server/descriptor_budget.h"
 #include "server/join.h"
 #include "server/node_runtime.h"
 #include "server/processes.h"
+#include "server/provisioning_spec.h"
 #include "server/version.h"
 
 namespace quorate::server {
@@ -67,7 +67,7 @@ token and the data directory, and warns of settings that are unsafe. Examples:
 
 std::string keys_help() {
   std::string text;
-  for (const ConfigKey& key : config_keys()) {
+  for (const ConfigKeySpec& key : config_keys()) {
     std::string fallback;
     if (!key.fallback.empty()) {
       fallback = " [" + std::string(key.fallback) + "]";
@@ -129,7 +129,7 @@ int exit_code_of(const Status& status) {
 }
 
 // If the server runs as several processes, they share stderr, so each log line names its process.
-Log::Sink sink_of(const Config& config) {
+Logger::Sink sink_of(const Config& config) {
   if (config.processes == 1) {
     return standard_error_sink();
   }
@@ -139,8 +139,8 @@ Log::Sink sink_of(const Config& config) {
   };
 }
 
-// Installs a handler for fatal signals. It lets node::CrashGuard record which log entry was being
-// applied, so that a crash loop can be detected, and then raises the signal again.
+// Installs a handler for fatal signals. It lets node::CrashLoopGuard record which log entry was
+// being applied, so that a crash loop can be detected, and then raises the signal again.
 void intercept_fatal_signals() {
   static std::array<struct sigaction, NSIG> previous;
   // After a stack overflow, the handler needs an alternate stack. Install one, unless a sanitizer
@@ -153,7 +153,7 @@ void intercept_fatal_signals() {
   struct sigaction action {};
   action.sa_flags = SA_ONSTACK;
   action.sa_handler = [](int signal) {
-    node::CrashGuard::on_fatal_signal();
+    node::CrashLoopGuard::on_fatal_signal();
     (void)sigaction(signal, &previous[signal], nullptr);
     (void)raise(signal);
   };
@@ -164,7 +164,7 @@ void intercept_fatal_signals() {
 
 int run(Config config, const std::vector<std::string>& doubts) {
   const os::Clock clock;
-  const Log log(clock, config.log_level, sink_of(config));
+  const Logger log(clock, config.log_level, sink_of(config));
   log.info("start", {{"version", kVersion}, {"node", config.node}, {"pid", getpid()}});
   for (const std::string& doubt : doubts) {
     log.warning("config", {{"what", doubt}});
@@ -190,14 +190,15 @@ int run(Config config, const std::vector<std::string>& doubts) {
     log.error("failed", {{"why", "pid_file: " + written.message()}});
     return 1;
   }
-  const os::Signals signals(assembly.loop(), {SIGTERM, SIGINT, SIGUSR1, SIGHUP}, [&](int signal) {
-    if (signal == SIGHUP) {  // sent by certificate renewal hooks
-      assembly.reload_certificates();
-      return;
-    }
-    assembly.stop(signal == SIGUSR1 ? NodeRuntime::StopScope::kStopToo
-                                    : NodeRuntime::StopScope::kGoOn);
-  });
+  const os::SignalWatcher signals(
+      assembly.loop(), {SIGTERM, SIGINT, SIGUSR1, SIGHUP}, [&](int signal) {
+        if (signal == SIGHUP) {  // sent by certificate renewal hooks
+          assembly.reload_certificates();
+          return;
+        }
+        assembly.stop(signal == SIGUSR1 ? NodeRuntime::PeerShutdown::kStopToo
+                                        : NodeRuntime::PeerShutdown::kGoOn);
+      });
   intercept_fatal_signals();
   assembly.run();
   if (const Status& failure = assembly.failure(); !failure.ok()) {
@@ -209,7 +210,7 @@ int run(Config config, const std::vector<std::string>& doubts) {
 
 int run_processes(const Config& machine, const std::vector<std::string>& doubts) {
   const os::Clock clock;
-  const Log log(clock, machine.log_level, standard_error_sink());
+  const Logger log(clock, machine.log_level, standard_error_sink());
   for (const std::string& doubt : doubts) {
     log.warning("config", {{"what", doubt}});
   }

@@ -58,10 +58,10 @@ void collect_long_work(const node::Counters& node, Metrics& metrics) {
 }
 
 // Returns the state machines of a service in the groups that this node leads.
-std::vector<state::LocalRead> led_machines(node::Node& node, state::ServiceId service) {
-  std::vector<state::LocalRead> machines;
+std::vector<state::LocalReadView> led_machines(node::Node& node, state::ServiceId service) {
+  std::vector<state::LocalReadView> machines;
   for (const GroupId id : node.group_ids()) {
-    const state::LocalRead here = node.peek(id, service);
+    const state::LocalReadView here = node.peek(id, service);
     if (here.machine != nullptr && std::as_const(node).group(id)->leads()) {
       machines.push_back(here);
     }
@@ -77,9 +77,9 @@ Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer)
       continue;
     }
     apis_.push_back(service.make_api(node));
-    timers_.push_back(std::make_unique<listener::WaitTimer>(apis_.back().calls(), clock, timer));
+    timers_.push_back(std::make_unique<listener::PollTimer>(apis_.back().calls(), clock, timer));
     if (std::unique_ptr<verb::BackgroundTask> companion = service.make_companion(node)) {
-      timers_.push_back(std::make_unique<listener::WaitTimer>(*companion, clock, timer));
+      timers_.push_back(std::make_unique<listener::PollTimer>(*companion, clock, timer));
       companions_.emplace(service.id, std::move(companion));
     }
   }
@@ -93,7 +93,7 @@ void Services::collect(Metrics& metrics) {
     // Start with the metrics of an empty state machine, so that every metric is exported even if
     // this node leads no group.
     service.report(*service.make(nullptr), Stamp(), sums);
-    for (const state::LocalRead& here : led_machines(node_, service.id)) {
+    for (const state::LocalReadView& here : led_machines(node_, service.id)) {
       service.report(*here.machine, here.now, sums);
     }
     if (const auto companion = companions_.find(service.id); companion != companions_.end()) {

@@ -11,7 +11,7 @@
 #include "base/metrics.h"
 #include "env/clock.h"
 #include "env/timer.h"
-#include "listener/wait_timer.h"
+#include "listener/poll_timer.h"
 #include "node/node.h"
 #include "verb/service_info.h"
 
@@ -43,7 +43,7 @@ class Services {
   std::map<state::ServiceId, std::unique_ptr<verb::BackgroundTask>> companions_;
   // These timers poll the services' blocked requests and their background tasks
   // (verb::BackgroundTask).
-  std::vector<std::unique_ptr<listener::WaitTimer>> timers_;
+  std::vector<std::unique_ptr<listener::PollTimer>> timers_;
 };
 
 }  // namespace quorate::server

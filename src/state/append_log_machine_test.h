@@ -27,7 +27,7 @@ class AppendLogMachine {
   using Query = std::string_view;
   struct Answer {
     Answer(Status refusal) : status(std::move(refusal)) {}  // NOLINT: the concept asks for it
-    explicit Answer(std::string said) : text(std::move(said)) {}
+    explicit Answer(std::string printed) : text(std::move(printed)) {}
     Status status;
     std::string text;
   };
@@ -121,7 +121,7 @@ class Group final : public AnswerSink {
         {.service = ServiceId::kKv, .session = session, .sequence = sequence, .body = word});
   }
   std::string keyed(std::string_view word, std::string_view key) {
-    return apply({.service = ServiceId::kKv, .key = CommandKey::of(key), .body = word});
+    return apply({.service = ServiceId::kKv, .key = IdempotencyKey::of(key), .body = word});
   }
   // Sends the command in a slot of a node's session.
   std::string in_slot(std::string_view text, uint32_t slot, SessionId session = kSession) {

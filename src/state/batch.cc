@@ -34,30 +34,30 @@ bool is_stand_in(std::string_view body) {
 
 }  // namespace
 
-CommandKey CommandKey::of(std::string_view text) {
+IdempotencyKey IdempotencyKey::of(std::string_view text) {
   constexpr uint64_t kFirstSeed = 0x71756f7261746531;
   constexpr uint64_t kSecondSeed = 0x71756f7261746532;
   // An idempotency key of all zeros means "no key", so always set one bit.
   const uint64_t words[2] = {hash64(text, kFirstSeed), hash64(text, kSecondSeed) | 1};
-  CommandKey key;
+  IdempotencyKey key;
   std::memcpy(key.bytes_.data(), words, kBytes);
   std::fill(key.bytes_.end() - kAgeBytes, key.bytes_.end(), '\0');
   ASSERT(!key.none());
   return key;
 }
 
-CommandKey CommandKey::from_bytes(std::string_view bytes) {
+IdempotencyKey IdempotencyKey::from_bytes(std::string_view bytes) {
   ASSERT(bytes.size() == kBytes);
-  CommandKey key;
+  IdempotencyKey key;
   std::memcpy(key.bytes_.data(), bytes.data(), kBytes);
   return key;
 }
 
-CommandKey CommandKey::in_epoch(uint64_t epoch) const {
+IdempotencyKey IdempotencyKey::in_epoch(uint64_t epoch) const {
   if (none()) {
     return *this;
   }
-  CommandKey key = of(std::string(name()) + std::to_string(epoch));
+  IdempotencyKey key = of(std::string(name()) + std::to_string(epoch));
   std::copy(bytes_.end() - kAgeBytes, bytes_.end(), key.bytes_.end() - kAgeBytes);
   return key;
 }
@@ -72,7 +72,7 @@ uint8_t BatchWriter::level() const {
 void BatchWriter::add(const BatchCommand& command) {
   const auto service = static_cast<uint8_t>(command.service);
   ASSERT(service < kServicesMax);
-  ShortWriter<1 + kHeaderBytesMax> writer;
+  FixedBufferWriter<1 + kHeaderBytesMax> writer;
   const auto level = static_cast<uint8_t>(kLevelOffset + command.level);
   if (count_++ == 0) {
     writer.u8(level);
@@ -130,9 +130,9 @@ bool BatchReader::next(BatchCommand& command) {
     }
   }
   if ((tag & kHasKey) != 0) {
-    const std::string_view key = reader_.raw(CommandKey::kBytes);
-    if (key.size() == CommandKey::kBytes) {
-      command.key = CommandKey::from_bytes(key);
+    const std::string_view key = reader_.raw(IdempotencyKey::kBytes);
+    if (key.size() == IdempotencyKey::kBytes) {
+      command.key = IdempotencyKey::from_bytes(key);
     }
     if (command.key.none()) {
       reader_.fail();

@@ -24,23 +24,23 @@ namespace quorate::state {
 
 // An idempotency key: identifies one request, so that its retry is recognised without a session. It
 // is a hash of the client's text (HTTP's Idempotency-Key) and its scope: user, method, path.
-class CommandKey {
+class IdempotencyKey {
  public:
   static constexpr size_t kBytes = 16;
   static constexpr size_t kAgeBytes = 3;
 
-  constexpr CommandKey() = default;
-  [[nodiscard]] static CommandKey of(std::string_view text);
+  constexpr IdempotencyKey() = default;
+  [[nodiscard]] static IdempotencyKey of(std::string_view text);
   // REQUIRES: bytes.size() == kBytes.
-  [[nodiscard]] static CommandKey from_bytes(std::string_view bytes);
+  [[nodiscard]] static IdempotencyKey from_bytes(std::string_view bytes);
 
   // Derives a separate idempotency key for `epoch`, the version of the routing settings
   // (routing.h); age() is preserved. Use it for commands whose encoding includes the epoch. After
   // an epoch change, a retry of such a command has different bytes. If the retry had the same key,
   // the group would reject it for reusing the key with a different request.
-  [[nodiscard]] CommandKey in_epoch(uint64_t epoch) const;
+  [[nodiscard]] IdempotencyKey in_epoch(uint64_t epoch) const;
 
-  // Returns true if the key is unset (all zeros). CommandKey::of() never returns an unset key.
+  // Returns true if the key is unset (all zeros). IdempotencyKey::of() never returns an unset key.
   [[nodiscard]] bool none() const { return bytes_ == std::array<char, kBytes>{}; }
   [[nodiscard]] std::string_view view() const { return {bytes_.data(), bytes_.size()}; }
   // An idempotency key has two parts, name() and age(). name() identifies the request, and is the
@@ -50,7 +50,7 @@ class CommandKey {
   // hold the time since the first attempt, so that a retry that is too old to deduplicate can be
   // rejected. See repeated() in sessions.h.
   [[nodiscard]] std::string_view age() const { return view().substr(kBytes - kAgeBytes); }
-  auto operator<=>(const CommandKey&) const = default;
+  auto operator<=>(const IdempotencyKey&) const = default;
 
  private:
   std::array<char, kBytes> bytes_{};
@@ -60,7 +60,7 @@ struct BatchCommand {
   ServiceId service = ServiceId::kNode;
   SessionId session = {};  // zero: not deduplicated by session
   uint64_t sequence = 0;
-  CommandKey key = {};  // none: not deduplicated by key
+  IdempotencyKey key = {};  // none: not deduplicated by key
   std::string_view body = {};
   uint8_t level = 0;  // the format level (see kFormatLevel); when decoding, that of the whole batch
 };
@@ -77,7 +77,7 @@ class BatchWriter {
   // Returns the payload; the writer is empty afterwards and may be used again.
   [[nodiscard]] std::string build();
   // The maximum size of the header that precedes the body of each command.
-  static constexpr size_t kHeaderBytesMax = 1 + 10 + 10 + CommandKey::kBytes + 10;
+  static constexpr size_t kHeaderBytesMax = 1 + 10 + 10 + IdempotencyKey::kBytes + 10;
 
  private:
   std::string payload_;

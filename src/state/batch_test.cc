@@ -13,7 +13,7 @@ namespace {
 
 TEST(batch, commands_round_trip_through_a_batch) {
   BatchWriter writer;
-  const CommandKey key = CommandKey::of("order-17");
+  const IdempotencyKey key = IdempotencyKey::of("order-17");
   writer.add({.service = ServiceId::kKv, .body = "plain"});
   writer.add({.service = ServiceId::kLock, .session = SessionId(300), .sequence = 7, .body = ""});
   writer.add({.service = ServiceId::kNode, .session = SessionId(1), .key = key, .body = "both"});

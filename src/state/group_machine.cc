@@ -34,9 +34,9 @@ struct SnapshotSection {
   std::unique_ptr<SnapshotSource> source;
 };
 
-class GroupSource final : public SnapshotSource {
+class GroupSnapshotSource final : public SnapshotSource {
  public:
-  GroupSource(std::vector<SnapshotSection> parts, uint8_t level, uint64_t digest)
+  GroupSnapshotSource(std::vector<SnapshotSection> parts, uint8_t level, uint64_t digest)
       : parts_(std::move(parts)), level_(level), digest_(digest) {}
 
   bool next(size_t bytes_target, std::string& out) override {
@@ -278,8 +278,8 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
 }
 
 // The key-value machine enforces its own share of the budget, because it can tell cheap commands
-// from expensive ones (kv/keys.h). The cache's commands cost nothing, and their senders rely on
-// every logged command taking effect.
+// from expensive ones (kv/key_store.h). The cache's commands cost nothing, and their senders rely
+// on every logged command taking effect.
 bool GroupMachine::is_entry_full(ServiceId service) const {
   if (entry_steps_ <= kEntryOwnStepsMax || service == ServiceId::kCache) {
     return false;
@@ -464,7 +464,7 @@ Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heard,
       pause = std::min(pause, machine->next_due() - now);
       continue;
     }
-    const ExpiryStep step = machine->due_step(now, heard);
+    const ExpiryDecision step = machine->due_step(now, heard);
     if (step.command.empty()) {
       pause = std::min(pause, step.pause);
     } else {
@@ -520,7 +520,7 @@ std::unique_ptr<SnapshotSource> GroupMachine::freeze() {
       parts.push_back({static_cast<uint8_t>(number), machines_[number]->freeze()});
     }
   }
-  return std::make_unique<GroupSource>(std::move(parts), level_, digest());
+  return std::make_unique<GroupSnapshotSource>(std::move(parts), level_, digest());
 }
 
 void GroupMachine::restore_begin() {

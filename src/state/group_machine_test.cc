@@ -81,7 +81,7 @@ TEST(group_machine, an_entry_may_be_applied_in_parts) {
   };
   BatchWriter batch;
   for (const std::string_view word : {"a", "bad", "c"}) {
-    batch.add({.service = ServiceId::kKv, .key = CommandKey::of(word), .body = word});
+    batch.add({.service = ServiceId::kKv, .key = IdempotencyKey::of(word), .body = word});
   }
   const std::string payload = batch.build();
   Group whole;
@@ -114,12 +114,12 @@ class EntryBudget : public ::testing::Test, private AnswerSink, private ApplyBud
   }
   // Each letter is a command: (k)eys, (l)ocks, (q)ueues or (c)ache. Capitals are slow commands.
   // Returns the letters, with a dash for each command that was refused as overloaded.
-  std::string apply(std::string_view letters, CommandKey last_key = {}) {
+  std::string apply(std::string_view letters, IdempotencyKey last_key = {}) {
     BatchWriter batch;
     for (const char& letter : letters) {
       const size_t kind = std::string_view("klqcKLQ").find(letter);
       batch.add({.service = static_cast<ServiceId>(1 + kind % 4),
-                 .key = &letter == &letters.back() ? last_key : CommandKey(),
+                 .key = &letter == &letters.back() ? last_key : IdempotencyKey(),
                  .body = kind < 4 ? "quick" : "slow"});
     }
     const std::string payload = batch.build();
@@ -168,7 +168,7 @@ TEST_F(EntryBudget, queries_during_a_yield_do_not_count_against_the_budget) {
 }
 
 TEST_F(EntryBudget, exceeding_the_work_limit_does_not_affect_idempotent_retries) {
-  const CommandKey key = CommandKey::of("key");
+  const IdempotencyKey key = IdempotencyKey::of("key");
   EXPECT_EQ(apply("LLl", key), "LL-");
   EXPECT_EQ(apply("l", key), "l");
   EXPECT_EQ(apply("LLl", key), "LLl");

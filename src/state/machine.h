@@ -177,7 +177,7 @@ inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the
 // leader to propose, or a time to wait.
-struct ExpiryStep {
+struct ExpiryDecision {
   std::string command = {};  // the command to propose; empty if there is none yet
   Duration pause = {};       // if there is none: how long to wait, unless the state changes
   uint8_t level = 0;         // the format level of the command
@@ -235,7 +235,7 @@ class AnyMachine {
   [[nodiscard]] virtual std::string due_command(Stamp now) const = 0;
   // ---- for machines with leases that heartbeats renew -------------------------------------------
   // Like due_command(), but does not expire leases that client heartbeats have renewed.
-  [[nodiscard]] virtual ExpiryStep due_step(Stamp now, const HeartbeatView&) const {
+  [[nodiscard]] virtual ExpiryDecision due_step(Stamp now, const HeartbeatView&) const {
     return {.command = due_command(now)};
   }
   // Takes a client's heartbeat query, and appends the names ("subjects") of the existing leases

@@ -35,7 +35,7 @@ class Machines final : private AnswerSink {
   }
   ApplyResult apply(GroupId group, BatchWriter& batch, Stamp now) {
     const Status applied = of(group).apply(batch.build(), {now, ++index_}, this);
-    return {applied.ok() ? said_.status : applied, said_.answer};
+    return {applied.ok() ? last_result_.status : applied, last_result_.answer};
   }
   [[nodiscard]] ApplyResult query(const Query& query, Stamp now) {
     ApplyResult response;
@@ -48,12 +48,12 @@ class Machines final : private AnswerSink {
 
  private:
   void on_answer(size_t, const Status& status, std::string_view answer) override {
-    said_ = {status, std::string(answer)};
+    last_result_ = {status, std::string(answer)};
   }
 
   std::vector<std::unique_ptr<GroupMachine>> machines_;
   Index index_;
-  ApplyResult said_;
+  ApplyResult last_result_;
 };
 
 }  // namespace quorate::state

@@ -99,7 +99,7 @@ void OrderedIndex::fit_prefix(Node& node, std::string_view key) {
   }
 }
 
-OrderedIndex::Bound OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
+OrderedIndex::LowerBound OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
   // Usually the search can skip the node's common prefix, because the separators on both sides of
   // the node guarantee that `key` shares it. The first and last node of a level (`is_open`) are
   // unbounded on one side, so there the prefix must be compared.
@@ -188,13 +188,13 @@ void OrderedIndex::set_prefix(Node& node, size_t prefix) {
   }
 }
 
-uint64_t OrderedIndex::begin_change(std::string_view key, const Path& path) {
+uint64_t OrderedIndex::begin_change(std::string_view key, const SearchPath& path) {
   const uint64_t slots = path.version == version_ ? path.slots : find(key).slots;
   version_ += 2;
   return slots;
 }
 
-void OrderedIndex::insert(Ref ref, const Path& path) {
+void OrderedIndex::insert(Ref ref, const SearchPath& path) {
   if (root_ == nullptr) {
     root_ = new Leaf;
     ++leaf_count_;
@@ -305,7 +305,7 @@ OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fe
   return {separator, right};
 }
 
-Ref OrderedIndex::erase(std::string_view key, const Path& path) {
+Ref OrderedIndex::erase(std::string_view key, const SearchPath& path) {
   ASSERT(root_ != nullptr && size_ > 0);
   const Ref ref = erase_from(*root_, begin_change(key, path), FenceKeys{});
   ASSERT(entries_.key(ref) == key, "the key to erase is not in the index");
@@ -459,8 +459,8 @@ void OrderedIndex::Cursor::previous() {
   }
 }
 
-OrderedIndex::Path OrderedIndex::find(std::string_view key) const {
-  Path path{.version = version_};
+OrderedIndex::SearchPath OrderedIndex::find(std::string_view key) const {
+  SearchPath path{.version = version_};
   uint64_t digit = 1;
   const Node* node = root_;
   for (size_t levels = 1; node != nullptr && !node->is_leaf; ++levels, digit *= kSlots) {

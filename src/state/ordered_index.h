@@ -74,17 +74,17 @@ class OrderedIndex {
 
   // The result of a search. Passing it to insert() or erase() for the same key saves a second
   // search. They ignore a path that is empty, or older than the last change of the index.
-  struct Path {
+  struct SearchPath {
     uint64_t slots = 0;  // the position in each node, as digits to the base kSlots; the root's last
     uint32_t version = 0;
     Ref found = Slab::kNone;
   };
 
   // REQUIRES: the key is not in the index.
-  void insert(Ref ref, const Path& path);
+  void insert(Ref ref, const SearchPath& path);
   void insert(Ref ref) { insert(ref, {}); }
   // Removes the key and returns its entry. REQUIRES: the entry exists and has not been freed.
-  Ref erase(std::string_view key, const Path& path);
+  Ref erase(std::string_view key, const SearchPath& path);
   Ref erase(std::string_view key) { return erase(key, {}); }
   // These load memory into the CPU cache ahead of a search. prefetch() loads the header of the root
   // node. prefetch_leaf() reads that header, so call it a little later. If the root is a leaf, it
@@ -110,7 +110,7 @@ class OrderedIndex {
   // Frees the nodes and separators, but not the indexed entries.
   void clear();
 
-  [[nodiscard]] Path find(std::string_view key) const;
+  [[nodiscard]] SearchPath find(std::string_view key) const;
   [[nodiscard]] Cursor first() const;
   [[nodiscard]] Cursor last() const;
   // The first entry whose key is not less than `key`.
@@ -132,7 +132,7 @@ class OrderedIndex {
   // most kMergedMax keys.
   static constexpr size_t kMergeBelow = kSlots / 4;
   static constexpr size_t kMergedMax = kSlots * 3 / 4;
-  // A Path has room for this many levels, which only about 32^10 inserts could exceed.
+  // A SearchPath has room for this many levels, which only about 32^10 inserts could exceed.
   static constexpr size_t kLevelsMax = 10;
 
   struct Leaf : Node {
@@ -156,7 +156,7 @@ class OrderedIndex {
   };
 
   // The position of the first key of a node that is not less than a given key.
-  struct Bound {
+  struct LowerBound {
     size_t at;
     bool is_equal;
   };
@@ -167,7 +167,7 @@ class OrderedIndex {
   static Inner* inner(Node* node) { return static_cast<Inner*>(node); }
   static const Inner* inner(const Node* node) { return static_cast<const Inner*>(node); }
 
-  [[nodiscard]] Bound lower_bound(const Node& node, std::string_view key) const;
+  [[nodiscard]] LowerBound lower_bound(const Node& node, std::string_view key) const;
   [[nodiscard]] size_t child_of(const Inner& node, std::string_view key) const;
   [[nodiscard]] static FenceKeys fences_of(const Inner& node, size_t child,
                                            const FenceKeys& fences);
@@ -187,7 +187,7 @@ class OrderedIndex {
   void fit_prefix(Node& node, std::string_view key);
 
   // Returns the slots of a current path to `key`, and makes all existing paths outdated.
-  [[nodiscard]] uint64_t begin_change(std::string_view key, const Path& path);
+  [[nodiscard]] uint64_t begin_change(std::string_view key, const SearchPath& path);
   void add_separator(Inner& node, size_t at, Ref separator);
   Split insert_into(Node& node, Ref ref, uint64_t slots, const FenceKeys& fences);
   Split split_leaf(Leaf& left, bool at_end, const FenceKeys& fences);
@@ -204,7 +204,7 @@ class OrderedIndex {
 
   SlabEntries& entries_;
   Node* root_ = nullptr;
-  uint32_t version_ = 1;  // always odd, so it never matches an empty Path
+  uint32_t version_ = 1;  // always odd, so it never matches an empty SearchPath
   size_t size_ = 0;
   size_t leaf_count_ = 0;
   size_t inner_count_ = 0;

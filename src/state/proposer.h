@@ -38,8 +38,8 @@ struct Command {
   uint64_t sequence = 0;  // the deduplication slot and its generation; see SessionSlot in slots.h
   std::string_view body;  // copied before propose() returns
   Duration timeout = Duration::seconds(10);
-  CommandKey key = {};  // none: not deduplicated by key
-  uint8_t level = 0;    // the format level that the command needs; see kFormatLevel
+  IdempotencyKey key = {};  // none: not deduplicated by key
+  uint8_t level = 0;        // the format level that the command needs; see kFormatLevel
   // True if the node needs the command for its own work, so that no client's rights are involved.
   bool is_internal = false;
 };
@@ -83,7 +83,7 @@ struct Query {
 
 // Direct read access to a local state machine. It is valid only on this thread, and only until the
 // current iteration of the event loop ends.
-struct LocalRead {
+struct LocalReadView {
   const AnyMachine* machine = nullptr;  // null: not possible here and now; use query()
   Stamp now;  // read_here() sets it even without `machine`, provided that the node has a replica
   AnswerOrigin origin;
@@ -137,10 +137,11 @@ class Proposer {
   [[nodiscard]] virtual bool has_memory_reserve() const { return false; }
   // Gives direct access to the local state machine, without a copy or a callback, if `mode` can be
   // satisfied right now. Otherwise the result's `machine` is null, and the caller must use query().
-  [[nodiscard]] virtual LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) = 0;
+  [[nodiscard]] virtual LocalReadView read_here(GroupId group, ServiceId service,
+                                                ReadMode mode) = 0;
   // Gives access to the state machine only if this node leads the group. It is meant for background
   // work that only one node should do. No lease is required, so the state may be stale.
-  [[nodiscard]] virtual LocalRead read_if_leader(GroupId group, ServiceId service) {
+  [[nodiscard]] virtual LocalReadView read_if_leader(GroupId group, ServiceId service) {
     return read_here(group, service, {});
   }
   // Data groups are numbered 1..groups(); group 0 is the meta group.

@@ -77,7 +77,7 @@ template <class M>
 concept HasLeases = requires(const M& seen, const typename M::Query& query,
                              const HeartbeatView& heard, Stamp now, std::string_view subject,
                              std::vector<std::string>& subjects) {
-  { seen.due_step(now, heard) } -> std::same_as<ExpiryStep>;
+  { seen.due_step(now, heard) } -> std::same_as<ExpiryDecision>;
   { seen.subjects(query, subjects) } -> std::same_as<void>;
   { seen.has_subject(subject) } -> std::same_as<bool>;
 };
@@ -147,10 +147,10 @@ void encode_ok(std::string_view words, std::string& out);
 [[nodiscard]] std::vector<uint64_t> decode_ready_answer(std::string_view answer, size_t subjects);
 
 template <Machine M>
-class HostedMachine final : public AnyMachine {
+class MachineAdapter final : public AnyMachine {
  public:
   template <class... Args>
-  explicit HostedMachine(Args&&... args) : machine_(std::forward<Args>(args)...) {}
+  explicit MachineAdapter(Args&&... args) : machine_(std::forward<Args>(args)...) {}
 
   bool apply(std::string_view command, const ApplyContext& context, std::string* answer) override {
     if constexpr (HasFastPath<M>) {
@@ -221,8 +221,8 @@ class HostedMachine final : public AnyMachine {
   [[nodiscard]] std::string due_command(Stamp now) const override {
     return machine_.due_command(now);
   }
-  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const override {
-    ExpiryStep step;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const override {
+    ExpiryDecision step;
     if constexpr (HasLeases<M>) {
       step = machine_.due_step(now, heard);
     } else {
@@ -286,7 +286,7 @@ class HostedMachine final : public AnyMachine {
   }
   void adopt(const AnyMachine& restored, bool only_users) override {
     if constexpr (requires { machine_.adopt(machine_, only_users); }) {
-      machine_.adopt(static_cast<const HostedMachine&>(restored).machine_, only_users);
+      machine_.adopt(static_cast<const MachineAdapter&>(restored).machine_, only_users);
     }
   }
   [[nodiscard]] uint64_t digest() const override { return machine_.digest(); }
@@ -312,17 +312,17 @@ class HostedMachine final : public AnyMachine {
 
 template <Machine M, class... Args>
 [[nodiscard]] std::unique_ptr<AnyMachine> host(Args&&... args) {
-  return std::make_unique<HostedMachine<M>>(std::forward<Args>(args)...);
+  return std::make_unique<MachineAdapter<M>>(std::forward<Args>(args)...);
 }
 
 // Returns the concrete machine inside `hosted`, so that a caller can read it directly without
 // encoding a query. Returns null if `hosted` is null or wraps another type.
 template <Machine M>
 [[nodiscard]] const M* typed(const AnyMachine* hosted) {
-  if (hosted == nullptr || typeid(*hosted) != typeid(HostedMachine<M>)) {
+  if (hosted == nullptr || typeid(*hosted) != typeid(MachineAdapter<M>)) {
     return nullptr;
   }
-  return &static_cast<const HostedMachine<M>*>(hosted)->machine();
+  return &static_cast<const MachineAdapter<M>*>(hosted)->machine();
 }
 
 // The set of services that a node runs. All copies of a Registry share one list, so it must be
@@ -344,11 +344,11 @@ class Registry {
   [[nodiscard]] const AnyMachine& empty(ServiceId id) const;
 
  private:
-  struct Kind {
+  struct ServiceEntry {
     Factory factory;
     std::unique_ptr<const AnyMachine> empty;
   };
-  using Kinds = std::array<Kind, kServicesMax>;
+  using Kinds = std::array<ServiceEntry, kServicesMax>;
 
   uint8_t level_;
   std::shared_ptr<Kinds> kinds_;

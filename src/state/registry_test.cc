@@ -8,7 +8,7 @@ namespace quorate::state {
 namespace {
 
 TEST(encoded_status, a_stored_error_drops_its_message_and_keeps_its_reason) {
-  for (const ReasonRow& row : reason_table().subspan(1)) {
+  for (const ErrorReasonInfo& row : reason_table().subspan(1)) {
     const Status refusal = Status(row.reason).saying("words of this release");
     std::string answer;
     encode_status(refusal, answer);

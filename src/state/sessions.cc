@@ -30,14 +30,14 @@ constexpr int64_t kAgeMax = (1 << 24) - 1;
 constexpr int kForgottenAtOnce = 16;
 
 // Builds a table key in a fixed buffer. Each command needs several keys, so they must not allocate.
-class RecordKey {
+class RecordKeyBuilder {
  public:
-  explicit RecordKey(char tag) { bytes_[0] = tag; }
-  RecordKey& big_endian(uint64_t value) {
+  explicit RecordKeyBuilder(char tag) { bytes_[0] = tag; }
+  RecordKeyBuilder& big_endian(uint64_t value) {
     const uint64_t word = __builtin_bswap64(value);
     return raw({reinterpret_cast<const char*>(&word), sizeof(word)});
   }
-  RecordKey& raw(std::string_view bytes) {
+  RecordKeyBuilder& raw(std::string_view bytes) {
     ASSERT(bytes.size() <= sizeof(bytes_) - size_);
     std::memcpy(bytes_ + size_, bytes.data(), bytes.size());
     size_ += bytes.size();
@@ -57,15 +57,17 @@ uint64_t big_endian_at(std::string_view bytes, size_t offset) {
   return __builtin_bswap64(word);
 }
 
-RecordKey session_key(SessionId id) { return RecordKey(kSessionTag).big_endian(id.value()); }
-
-RecordKey slot_key(SessionId id, uint32_t slot) {
-  return RecordKey(kSlotTag).big_endian(id.value()).big_endian(slot);
+RecordKeyBuilder session_key(SessionId id) {
+  return RecordKeyBuilder(kSessionTag).big_endian(id.value());
 }
 
-RecordKey keyed_key(const CommandKey& key) {
-  constexpr std::string_view kNoAge("\0\0\0", CommandKey::kAgeBytes);
-  return RecordKey(kKeyedTag).raw(key.name()).raw(kNoAge);
+RecordKeyBuilder slot_key(SessionId id, uint32_t slot) {
+  return RecordKeyBuilder(kSlotTag).big_endian(id.value()).big_endian(slot);
+}
+
+RecordKeyBuilder keyed_key(const IdempotencyKey& key) {
+  constexpr std::string_view kNoAge("\0\0\0", IdempotencyKey::kAgeBytes);
+  return RecordKeyBuilder(kKeyedTag).raw(key.name()).raw(kNoAge);
 }
 
 // Returns true if the answer is a temporary refusal, such as a full queue: the command had no
@@ -101,28 +103,28 @@ std::string encode(const ExpireSessions& command) {
   return bytes;
 }
 
-CommandKey scoped_key(std::initializer_list<std::string_view> scope, std::string_view name) {
+IdempotencyKey scoped_key(std::initializer_list<std::string_view> scope, std::string_view name) {
   std::string bytes;
   Writer writer(bytes);
   for (const std::string_view part : scope) {
     writer.bytes(part);
   }
   writer.raw(name);
-  return CommandKey::of(bytes);
+  return IdempotencyKey::of(bytes);
 }
 
-Duration age_of(const CommandKey& key) {
+Duration age_of(const IdempotencyKey& key) {
   int64_t age = 0;
-  std::memcpy(&age, key.age().data(), CommandKey::kAgeBytes);
+  std::memcpy(&age, key.age().data(), IdempotencyKey::kAgeBytes);
   return Duration::millis(age * kAgeUnitMillis);
 }
 
-CommandKey repeated(const CommandKey& key, Duration since) {
+IdempotencyKey repeated(const IdempotencyKey& key, Duration since) {
   const Duration oldest = std::max(since, age_of(key) - Duration::millis(kAgeUnitMillis));
   const int64_t age = std::clamp<int64_t>(oldest.millis() / kAgeUnitMillis + 1, 1, kAgeMax);
   std::string bytes(key.name());
-  bytes.append(reinterpret_cast<const char*>(&age), CommandKey::kAgeBytes);
-  return CommandKey::from_bytes(bytes);
+  bytes.append(reinterpret_cast<const char*>(&age), IdempotencyKey::kAgeBytes);
+  return IdempotencyKey::from_bytes(bytes);
 }
 
 void Sessions::on_new_leader(const ApplyContext& context) {
@@ -146,7 +148,7 @@ void Sessions::note_restore(uint64_t id, const Sessions& restored, Stamp at) {
   clock_jumps_ = std::max(clock_jumps_, restored.clock_jumps_);
   store_clock_jumps();
   token_floor_ = std::max(token_floor_, static_cast<uint64_t>(at.micros()));
-  ShortWriter<2 * sizeof(uint64_t)> record;
+  FixedBufferWriter<2 * sizeof(uint64_t)> record;
   record.u64(token_floor_);
   record.u64(id);
   table_.put(kRestoreKey, record.view());
@@ -164,7 +166,7 @@ void Sessions::count_clock_jump(Stamp at) {
 }
 
 void Sessions::store_clock_jumps() {
-  ShortWriter<2 * sizeof(uint64_t)> record;
+  FixedBufferWriter<2 * sizeof(uint64_t)> record;
   record.u64(static_cast<uint64_t>(clock_jumps_.micros()));
   record.u64(static_cast<uint64_t>(leader_since_.micros()));
   table_.put(kClockJumpKey, record.view());
@@ -249,7 +251,7 @@ void Sessions::keep_in_slot(const BatchCommand& command, const ApplyContext& con
                             std::string_view answer) {
   const SessionSlot use = SessionSlot::of(command.sequence);
   renew(command.session, context.measured());
-  ShortWriter<16> record;
+  FixedBufferWriter<16> record;
   record.varint(use.generation);
   table_.put(slot_key(command.session, use.slot), record.view());
   slot_answers_.keep(command.session, use, answer);
@@ -259,11 +261,11 @@ void Sessions::keep_by_key(const BatchCommand& command, const ApplyContext& cont
                            std::string_view answer) {
   const bool fits = answer.size() <= limits::kSessionAnswerBytesMax;
   const Stamp due = context.measured() + Duration::millis(limits::kKeyedAnswerMillis);
-  ShortWriter<32> head;
+  FixedBufferWriter<32> head;
   head.u64(static_cast<uint64_t>(due.micros()));
   head.u64(fingerprint_of(command));
   head.u8(fits ? kKept : kTooLong);
-  const RecordKey key = keyed_key(command.key);
+  const RecordKeyBuilder key = keyed_key(command.key);
   const Table::LookupHint place = table_.locate(key);
   ASSERT(!place.found(), "a result is already stored for this idempotency key");
   table_.put(place, {head.view(), fits ? answer : std::string_view()});
@@ -297,7 +299,7 @@ void Sessions::forget_oldest_keys() {
     done = keyed_.next() - Duration::millis(limits::kKeyedAnswerMillis);
     remove_first_key();
   }
-  ShortWriter<sizeof(uint64_t)> record;
+  FixedBufferWriter<sizeof(uint64_t)> record;
   record.u64(static_cast<uint64_t>(done.micros()));
   table_.put(kForgottenKey, record.view());
 }
@@ -321,7 +323,7 @@ void Sessions::apply(std::string_view body, const ApplyContext& context, std::st
 // be moved in the expiry queue only occasionally, not with each command.
 void Sessions::renew(SessionId id, Stamp now) {
   constexpr Duration kTtl = Duration::millis(limits::kSessionTtlMillisMax);
-  const RecordKey key = session_key(id);
+  const RecordKeyBuilder key = session_key(id);
   if (const auto record = table_.find(key); record.has_value()) {
     const Stamp old_end = Reader(*record).stamp();
     if (old_end >= now + kTtl) {
@@ -333,7 +335,7 @@ void Sessions::renew(SessionId id, Stamp now) {
     close_first_due();
   }
   const Stamp end = now + kTtl + kTtl / 8;
-  ShortWriter<sizeof(uint64_t)> record;
+  FixedBufferWriter<sizeof(uint64_t)> record;
   record.u64(static_cast<uint64_t>(end.micros()));
   table_.put(key, record.view());
   leases_.add(end, key);
@@ -360,7 +362,7 @@ size_t Sessions::close_first_due() {
   leases_.remove_first();
   table_.erase(session_key(id));
   slot_answers_.forget(id);
-  const RecordKey begin = slot_key(id, 0);
+  const RecordKeyBuilder begin = slot_key(id, 0);
   const std::string_view prefix = std::string_view(begin).substr(0, 1 + sizeof(uint64_t));
   while (true) {
     const Table::Cursor slot = table_.at_or_after(begin);
@@ -412,7 +414,7 @@ bool Sessions::on_restored(std::string_view key, std::string_view record) {
     leases_.add(end, key);
     return true;
   }
-  if (key.size() == 1 + CommandKey::kBytes && key.front() == kKeyedTag) {
+  if (key.size() == 1 + IdempotencyKey::kBytes && key.front() == kKeyedTag) {
     const Stamp due = reader.stamp();
     reader.u64();
     reader.u8();
@@ -459,9 +461,9 @@ void Sessions::check_invariants() const {
   ASSERT(sessions == leases_.size() && keyed == keyed_.size());
 }
 
-// ---- SlotAnswers --------------------------------------------------------------------------------
+// ---- SlotAnswerCache ----------------------------------------------------------------------------
 
-void SlotAnswers::keep(SessionId session, const SessionSlot& use, std::string_view answer) {
+void SlotAnswerCache::keep(SessionId session, const SessionSlot& use, std::string_view answer) {
   constexpr size_t kReusedBytesMax = 256;
   std::vector<CachedAnswer>& slots = sessions_[session];
   if (slots.size() <= use.slot) {
@@ -481,7 +483,7 @@ void SlotAnswers::keep(SessionId session, const SessionSlot& use, std::string_vi
   }
 }
 
-void SlotAnswers::drop_older_half() {
+void SlotAnswerCache::drop_older_half() {
   for (auto& [session, slots] : sessions_) {
     for (CachedAnswer& kept : slots) {
       if (written_ - kept.position > limits::kSessionBytesMax / 2) {
@@ -492,7 +494,7 @@ void SlotAnswers::drop_older_half() {
   }
 }
 
-void SlotAnswers::forget(SessionId session) {
+void SlotAnswerCache::forget(SessionId session) {
   if (const auto gone = sessions_.extract(session)) {
     for (const CachedAnswer& kept : gone.mapped()) {
       bytes_ -= kept.answer.size();
@@ -500,7 +502,7 @@ void SlotAnswers::forget(SessionId session) {
   }
 }
 
-bool SlotAnswers::find(SessionId session, const SessionSlot& use, std::string& answer) const {
+bool SlotAnswerCache::find(SessionId session, const SessionSlot& use, std::string& answer) const {
   const auto at = sessions_.find(session);
   if (at == sessions_.end() || use.slot >= at->second.size()) {
     return false;

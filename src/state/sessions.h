@@ -61,22 +61,22 @@ namespace quorate::state {
 // choose the same name, such as an order number. So the result also depends on `scope`: the user
 // and the kind of request. All nodes must compute the same key, because a retry may go to another
 // node.
-[[nodiscard]] CommandKey scoped_key(std::initializer_list<std::string_view> scope,
-                                    std::string_view name);
+[[nodiscard]] IdempotencyKey scoped_key(std::initializer_list<std::string_view> scope,
+                                        std::string_view name);
 // Stored answers are dropped after a while, so a late retry could be executed twice. To prevent
 // that, this function returns a copy of `key` with the age of the retry, `since`. The group refuses
 // the retry if it may already have dropped answers of that age. `since` must be an upper bound on
 // the time from the first attempt until the retry is applied. The age is stored in the key's last
-// three bytes, which are zero in CommandKey::of(). An existing larger age is kept.
-[[nodiscard]] CommandKey repeated(const CommandKey& key, Duration since);
+// three bytes, which are zero in IdempotencyKey::of(). An existing larger age is kept.
+[[nodiscard]] IdempotencyKey repeated(const IdempotencyKey& key, Duration since);
 // Returns the age that repeated() has stored in the key, or zero if there is none.
-[[nodiscard]] Duration age_of(const CommandKey& key);
+[[nodiscard]] Duration age_of(const IdempotencyKey& key);
 
 // Caches the latest answer for each slot of a session (slots.h), so that a command resent by a node
 // gets its original answer. Every replica fills the cache while applying commands. Digests and
 // snapshots do not include the cache. When the cache exceeds limits::kSessionBytesMax, the older
 // half of the answers is dropped.
-class SlotAnswers {
+class SlotAnswerCache {
  public:
   void keep(SessionId session, const SessionSlot& use, std::string_view answer);
   void forget(SessionId session);
@@ -206,9 +206,9 @@ class Sessions : private Table::RestoreObserver {
 
   Table table_;
   // Expiry queues, rebuilt from table_ on restore. Their items are keys of table_.
-  DeadlineQueue leases_;      // every session
-  DeadlineQueue keyed_;       // every keyed answer, by its age
-  SlotAnswers slot_answers_;  // not part of the replicated state
+  DeadlineQueue leases_;          // every session
+  DeadlineQueue keyed_;           // every keyed answer, by its age
+  SlotAnswerCache slot_answers_;  // not part of the replicated state
   // `clock_jumps_` is the sum of all clock jumps at leader changes. It and `leader_since_` are
   // stored in table_ (under the key "t"), and cached here because every command needs them.
   Duration clock_jumps_;

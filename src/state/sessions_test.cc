@@ -44,7 +44,7 @@ TEST(sessions, retries_of_a_node_are_deduplicated_per_slot_without_opening_a_ses
 
 TEST(sessions, the_older_half_of_the_stored_responses_is_dropped_at_the_size_limit) {
   const std::string large(limits::kSessionBytesMax / 4, 'x');
-  SlotAnswers answers;
+  SlotAnswerCache answers;
   for (uint32_t slot = 0; slot < 5; ++slot) {
     answers.keep(kSession, {slot, 1}, large);
   }
@@ -132,8 +132,8 @@ TEST(idempotency, no_key_or_session_is_evicted_within_the_retry_window) {
 }
 
 TEST(idempotency, the_request_age_in_a_retried_idempotency_key_never_decreases) {
-  const CommandKey key = CommandKey::of("0");
-  const CommandKey marked = repeated(key, Duration::seconds(20));
+  const IdempotencyKey key = IdempotencyKey::of("0");
+  const IdempotencyKey marked = repeated(key, Duration::seconds(20));
   EXPECT_EQ(repeated(marked, Duration::seconds(1)), marked);
   EXPECT_EQ(repeated(marked, Duration::seconds(30)), repeated(key, Duration::seconds(30)));
 }
@@ -142,7 +142,7 @@ TEST(idempotency, a_late_request_that_is_marked_as_a_retry_is_never_run_again) {
   Group group;
   const auto retry = [&group](std::string_view key, Duration since) {
     return group.apply(
-        {.service = ServiceId::kKv, .key = repeated(CommandKey::of(key), since), .body = "w"});
+        {.service = ServiceId::kKv, .key = repeated(IdempotencyKey::of(key), since), .body = "w"});
   };
   fill_with_keys(group);
   EXPECT_EQ(retry("0", Duration::seconds(1)), "1:w") << "it is the same key";
@@ -156,10 +156,10 @@ TEST(idempotency, a_late_request_that_is_marked_as_a_retry_is_never_run_again) {
   Prng prng(testing::seed(1));
   ASSERT_TRUE(restore(other.machine, image_of(group.machine, 100'000), prng).ok());
   other.now = group.now;
-  EXPECT_TRUE(contains(
-      other.apply(
-          {.service = ServiceId::kKv, .key = repeated(CommandKey::of("0"), since), .body = "w"}),
-      "unknown_outcome"));
+  EXPECT_TRUE(contains(other.apply({.service = ServiceId::kKv,
+                                    .key = repeated(IdempotencyKey::of("0"), since),
+                                    .body = "w"}),
+                       "unknown_outcome"));
   group.now = group.now + Duration::millis(limits::kKeyedAnswerMillis);
   group.run_due();
   EXPECT_TRUE(contains(retry("5", Duration::seconds(700)), "unknown_outcome"));

@@ -38,7 +38,7 @@ void free_bytes(std::string& bytes) { std::string().swap(bytes); }
 
 }  // namespace
 
-SpillHandle Spill::place(std::string_view bytes, uint64_t& end) const {
+SpillHandle SpillStore::place(std::string_view bytes, uint64_t& end) const {
   if (end % block_bytes_ + bytes.size() > block_bytes_) {
     end = rounded_up(end, block_bytes_);
   }
@@ -50,26 +50,26 @@ SpillHandle Spill::place(std::string_view bytes, uint64_t& end) const {
   return item;
 }
 
-bool Spill::is_place(const SpillHandle& item, uint64_t end) const {
+bool SpillStore::is_place(const SpillHandle& item, uint64_t end) const {
   const uint64_t offset = offset_of(item);
   const bool is_in_block = offset == 0 || offset + item.bytes <= block_bytes_;
   return !item.none() && is_in_block && item.address <= end && item.bytes <= end - item.address;
 }
 
-void Spill::use(SpillDisk& disk) {
+void SpillStore::use(SpillDisk& disk) {
   ASSERT(blocks_.empty());
   area_ = disk.open_area();
   budget_ = &disk.budget();
 }
 
-void Spill::charge(size_t before, size_t after) {
+void SpillStore::charge(size_t before, size_t after) {
   memory_bytes_ += after - before;
   if (budget_ != nullptr) {
     budget_->bytes += after - before;
   }
 }
 
-void Spill::charge_file(uint64_t before, uint64_t after) {
+void SpillStore::charge_file(uint64_t before, uint64_t after) {
   file_bytes_ += after - before;
   if (budget_ != nullptr) {
     budget_->in_files += after - before;
@@ -78,7 +78,7 @@ void Spill::charge_file(uint64_t before, uint64_t after) {
 
 // ---- changes ------------------------------------------------------------------------------------
 
-void Spill::put(const SpillHandle& item, std::string_view bytes, SpillTiming when) {
+void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTiming when) {
   ASSERT(item.bytes == bytes.size() && !bytes.empty());
   const uint64_t number = number_of(item);
   Block& block = blocks_[number];
@@ -109,7 +109,7 @@ void Spill::put(const SpillHandle& item, std::string_view bytes, SpillTiming whe
   }
 }
 
-void Spill::put_in_memory(Block& block, uint64_t begin, std::string_view bytes) {
+void SpillStore::put_in_memory(Block& block, uint64_t begin, std::string_view bytes) {
   const size_t before = heap_bytes(block.bytes);
   if (block.bytes.empty()) {
     block.begin = begin;
@@ -128,7 +128,7 @@ void Spill::put_in_memory(Block& block, uint64_t begin, std::string_view bytes) 
   charge(before, heap_bytes(block.bytes));
 }
 
-void Spill::end_restore(uint64_t end) {
+void SpillStore::end_restore(uint64_t end) {
   const auto newest = blocks_.find(end / block_bytes_);
   if (newest != blocks_.end() && newest->second.where == BlockLocation::kFile) {
     recall(newest->first, newest->second);
@@ -136,7 +136,7 @@ void Spill::end_restore(uint64_t end) {
 }
 
 // Reads a whole block back into memory.
-void Spill::recall(uint64_t number, Block& block) {
+void SpillStore::recall(uint64_t number, Block& block) {
   if (window_number_ == number) {
     window_number_ = UINT64_MAX;
   }
@@ -156,7 +156,7 @@ void Spill::recall(uint64_t number, Block& block) {
 // Each page counts the items that overlap it, so that unused pages can be freed on disk. Adds
 // `change` to the count of every page that `item` overlaps, and returns true if any of those pages
 // is now unused.
-bool Spill::count_pages(Block& block, const SpillHandle& item, int change) const {
+bool SpillStore::count_pages(Block& block, const SpillHandle& item, int change) const {
   if (item.bytes > block_bytes_) {
     return false;
   }
@@ -169,7 +169,7 @@ bool Spill::count_pages(Block& block, const SpillHandle& item, int change) const
   return is_unused;
 }
 
-void Spill::remove(const SpillHandle& item) {
+void SpillStore::remove(const SpillHandle& item) {
   const auto found = blocks_.find(number_of(item));
   ASSERT(found != blocks_.end());
   Block& block = found->second;
@@ -189,7 +189,7 @@ void Spill::remove(const SpillHandle& item) {
   }
 }
 
-void Spill::release() {
+void SpillStore::release() {
   is_held_ = false;
   for (const SpillHandle& item : std::exchange(removed_, {})) {
     remove_now(item);
@@ -198,7 +198,7 @@ void Spill::release() {
 
 // Frees the space of a removed item: the whole block if it is now empty, or else the unused pages
 // of the block in its file.
-void Spill::remove_now(const SpillHandle& item) {
+void SpillStore::remove_now(const SpillHandle& item) {
   const auto found = blocks_.find(number_of(item));
   if (found == blocks_.end()) {
     return;  // the block was already dropped
@@ -210,7 +210,7 @@ void Spill::remove_now(const SpillHandle& item) {
   }
 }
 
-void Spill::drop(Blocks::iterator found) {
+void SpillStore::drop(Blocks::iterator found) {
   const auto& [number, block] = *found;
   if (block.where == BlockLocation::kFile) {
     if (!leave_file(number)) {
@@ -227,7 +227,7 @@ void Spill::drop(Blocks::iterator found) {
 }
 
 // Removes a block from its file. Returns true if the file became empty and was deleted.
-bool Spill::leave_file(uint64_t number) {
+bool SpillStore::leave_file(uint64_t number) {
   const auto file = files_.find(file_of(number));
   if (--file->second != 0) {
     return false;
@@ -237,7 +237,7 @@ bool Spill::leave_file(uint64_t number) {
   return true;
 }
 
-void Spill::discard_unused(uint64_t number, const Block& block) {
+void SpillStore::discard_unused(uint64_t number, const Block& block) {
   const size_t pages = is_large(block) ? 0 : block_bytes_ / SpillArea::kPageBytes;
   for (size_t page = 0; page < pages; ++page) {
     const size_t first = page;
@@ -251,7 +251,7 @@ void Spill::discard_unused(uint64_t number, const Block& block) {
   }
 }
 
-void Spill::clear() {
+void SpillStore::clear() {
   ASSERT(!is_held_, "cannot clear spilled data while a snapshot is in progress");
   for (const auto& [number, block] : blocks_) {
     if (block.where == BlockLocation::kWriting) {
@@ -276,7 +276,7 @@ void Spill::clear() {
 // Writes blocks to files until the memory budget is met, oldest first. The block `newest` stays in
 // memory, because items are still being added to it. The blocks of a busy queue are consumed before
 // they become the oldest, so mostly cold data goes to disk.
-void Spill::make_room(uint64_t newest, SpillTiming when) {
+void SpillStore::make_room(uint64_t newest, SpillTiming when) {
   while (budget_ != nullptr && budget_->bytes - budget_->writing > budget_->bytes_max &&
          budget_->bytes >= retry_at_ && !in_memory_.empty()) {
     auto oldest = in_memory_.begin();
@@ -287,7 +287,7 @@ void Spill::make_room(uint64_t newest, SpillTiming when) {
   }
 }
 
-void Spill::write(uint64_t number, Block& block, SpillTiming when) {
+void SpillStore::write(uint64_t number, Block& block, SpillTiming when) {
   const size_t before = heap_bytes(block.bytes);
   block.bytes.insert(0, std::exchange(block.begin, 0), '\0');
   block.bytes.resize(rounded_up(block.bytes.size(), SpillArea::kPageBytes));
@@ -303,7 +303,7 @@ void Spill::write(uint64_t number, Block& block, SpillTiming when) {
                [this, number](bool is_written) { written(number, is_written); });
 }
 
-void Spill::written(uint64_t number, bool is_written) {
+void SpillStore::written(uint64_t number, bool is_written) {
   const auto found = blocks_.find(number);
   ASSERT(found != blocks_.end() && found->second.where == BlockLocation::kWriting);
   Block& block = found->second;
@@ -332,7 +332,7 @@ void Spill::written(uint64_t number, bool is_written) {
 
 // ---- reading ------------------------------------------------------------------------------------
 
-std::string_view Spill::read(const SpillHandle& item) const {
+std::string_view SpillStore::read(const SpillHandle& item) const {
   constexpr uint64_t kReadSteps = 16;
   steps_ += kReadSteps + Table::steps_for(item.bytes);
   const Block& block = blocks_.at(number_of(item));
@@ -346,7 +346,7 @@ std::string_view Spill::read(const SpillHandle& item) const {
   return std::string_view(bytes);
 }
 
-bool Spill::append(const SpillHandle& item, std::string& out) const {
+bool SpillStore::append(const SpillHandle& item, std::string& out) const {
   const uint64_t number = number_of(item);
   const Block& block = blocks_.at(number);
   const size_t before = out.size();
@@ -364,8 +364,8 @@ bool Spill::append(const SpillHandle& item, std::string& out) const {
   return is_good;
 }
 
-bool Spill::read_from_file(uint64_t number, const Block& block, const SpillHandle& item,
-                           std::string& out) const {
+bool SpillStore::read_from_file(uint64_t number, const Block& block, const SpillHandle& item,
+                                std::string& out) const {
   if (is_large(block)) {
     const size_t before = out.size();
     out.resize(before + item.bytes);
@@ -381,13 +381,13 @@ bool Spill::read_from_file(uint64_t number, const Block& block, const SpillHandl
   return window_number_ == number;
 }
 
-size_t Spill::memory_bytes() const {
+size_t SpillStore::memory_bytes() const {
   constexpr size_t kNodeBytes = 48;
   return memory_bytes_ + blocks_.size() * (sizeof(Block) + kNodeBytes) + window_.capacity() +
          removed_.capacity() * sizeof(SpillHandle);
 }
 
-void Spill::check_invariants() const {
+void SpillStore::check_invariants() const {
   uint64_t memory = 0;
   uint64_t file = 0;
   size_t in_memory = 0;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Spill: storage for data that a state machine holds but seldom reads, such as the bodies of queued
-// messages. The data stays in memory up to a budget, and is spilled to files beyond that.
+// SpillStore: storage for data that a state machine holds but seldom reads, such as the bodies of
+// queued messages. The data stays in memory up to a budget, and is spilled to files beyond that.
 //
 // A spill extends the memory of a process and is not durable. It begins empty; its contents are
 // also in the log and in snapshots, like the rest of a machine, and a restart fills it again. So a
@@ -31,7 +31,7 @@
 
 namespace quorate::state {
 
-// A handle for an item in a Spill: its address, its size and its CRC32C.
+// A handle for an item in a SpillStore: its address, its size and its CRC32C.
 struct SpillHandle {
   uint64_t address = 0;
   uint64_t bytes = 0;
@@ -40,16 +40,16 @@ struct SpillHandle {
   bool operator==(const SpillHandle&) const = default;
 };
 
-class Spill {
+class SpillStore {
  public:
   static constexpr uint64_t kBlockBytes = 128 * 1024;
 
   // `block_bytes` must be a multiple of the page size, at most kBlockBytes, and the same on all
   // replicas, because the addresses depend on it.
-  explicit Spill(uint64_t block_bytes = kBlockBytes) : block_bytes_(block_bytes) {}
-  Spill(const Spill&) = delete;
-  Spill& operator=(const Spill&) = delete;
-  ~Spill() { clear(); }
+  explicit SpillStore(uint64_t block_bytes = kBlockBytes) : block_bytes_(block_bytes) {}
+  SpillStore(const SpillStore&) = delete;
+  SpillStore& operator=(const SpillStore&) = delete;
+  ~SpillStore() { clear(); }
 
   // Enables spilling to `disk`. Without this call everything stays in memory. REQUIRES: the spill
   // is empty, and `disk` outlives it.

@@ -27,7 +27,7 @@ struct SpillBudget {
   uint64_t in_files = 0;
 };
 
-// The files that hold the data of one Spill (spill.h), addressed as a single range of bytes.
+// The files that hold the data of one SpillStore (spill.h), addressed as a single range of bytes.
 class SpillArea {
  public:
   // The address range of one file. File n begins at address n * kFileBytes.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of Spill on in-memory files, compared with a map of its items.
+// Tests of SpillStore on in-memory files, compared with a map of its items.
 #include "state/spill.h"
 
 #include <gtest/gtest.h>
@@ -25,8 +25,8 @@ std::string text_of(uint64_t number, size_t size) {
 
 // Adds items, and keeps their expected contents.
 struct Filled {
-  explicit Filled(Spill& to) : spill(to) {}
-  SpillHandle put(size_t size, Spill::SpillTiming when = Spill::SpillTiming::kNow) {
+  explicit Filled(SpillStore& to) : spill(to) {}
+  SpillHandle put(size_t size, SpillStore::SpillTiming when = SpillStore::SpillTiming::kNow) {
     const std::string text = text_of(items.size(), size);
     const SpillHandle item = spill.place(text, end);
     EXPECT_TRUE(spill.is_place(item, end));
@@ -45,13 +45,13 @@ struct Filled {
     spill.check_invariants();
   }
 
-  Spill& spill;
+  SpillStore& spill;
   uint64_t end = 0;
   std::vector<std::pair<SpillHandle, std::string>> items;
 };
 
 TEST(spill, without_a_disk_everything_is_in_memory) {
-  Spill spill;
+  SpillStore spill;
   Filled filled(spill);
   for (int item = 0; item < 400; ++item) {
     (void)filled.put(1'000);
@@ -64,13 +64,13 @@ TEST(spill, without_a_disk_everything_is_in_memory) {
 TEST(spill, memory_stays_within_its_bound_and_all_items_can_be_read) {
   constexpr uint64_t kMemory = 512 * 1024;
   StringDisk disk(kMemory);
-  Spill spill;
+  SpillStore spill;
   spill.use(disk);
   Filled filled(spill);
   for (int item = 0; item < 4'000; ++item) {
-    (void)filled.put(item % 500 == 0 ? 3 * Spill::kBlockBytes + 7 : 1'000);
+    (void)filled.put(item % 500 == 0 ? 3 * SpillStore::kBlockBytes + 7 : 1'000);
     disk.work();
-    ASSERT_LE(disk.budget().bytes, kMemory + 4 * Spill::kBlockBytes);
+    ASSERT_LE(disk.budget().bytes, kMemory + 4 * SpillStore::kBlockBytes);
   }
   filled.check();
   EXPECT_GT(spill.file_bytes(), 3'000'000u);
@@ -84,7 +84,7 @@ TEST(spill, memory_stays_within_its_bound_and_all_items_can_be_read) {
 // The items resemble a queue in which one message in a hundred is dead or has a long delay.
 TEST(spill, the_space_of_removed_items_is_reclaimed_although_their_neighbours_stay) {
   StringDisk disk(0);
-  Spill spill;
+  SpillStore spill;
   spill.use(disk);
   Filled filled(spill);
   for (int item = 0; item < 5'000; ++item) {
@@ -107,7 +107,7 @@ TEST(spill, the_space_of_removed_items_is_reclaimed_although_their_neighbours_st
 
 TEST(spill, a_snapshot_can_read_items_that_are_removed_meanwhile) {
   StringDisk disk(0);
-  Spill spill;
+  SpillStore spill;
   spill.use(disk);
   Filled filled(spill);
   for (int item = 0; item < 500; ++item) {
@@ -126,10 +126,10 @@ TEST(spill, a_snapshot_can_read_items_that_are_removed_meanwhile) {
 
 TEST(spill, a_block_that_is_emptied_during_its_write_is_freed_after_the_snapshot) {
   StringDisk disk(0);
-  Spill spill;
+  SpillStore spill;
   spill.use(disk);
   Filled filled(spill);
-  const SpillHandle first = filled.put(Spill::kBlockBytes - 100);
+  const SpillHandle first = filled.put(SpillStore::kBlockBytes - 100);
   const SpillHandle second = filled.put(1'000);  // the first item's block is being written
   spill.remove(first);
   spill.hold();
@@ -142,34 +142,34 @@ TEST(spill, a_block_that_is_emptied_during_its_write_is_freed_after_the_snapshot
 
 TEST(spill, a_write_to_a_full_disk_loses_nothing_and_is_retried) {
   StringDisk disk(0);
-  Spill spill;
+  SpillStore spill;
   spill.use(disk);
   Filled filled(spill);
   for (int item = 0; item < 10'000; ++item) {
     disk.is_full = item > 2'000 && item < 6'000;
-    (void)filled.put(1'000,
-                     item % 2 == 0 ? Spill::SpillTiming::kNow : Spill::SpillTiming::kRestoring);
+    (void)filled.put(
+        1'000, item % 2 == 0 ? SpillStore::SpillTiming::kNow : SpillStore::SpillTiming::kRestoring);
     disk.work();
   }
   filled.check();
-  EXPECT_LE(disk.budget().bytes, 3 * Spill::kBlockBytes);
+  EXPECT_LE(disk.budget().bytes, 3 * SpillStore::kBlockBytes);
   EXPECT_LE(disk.writes, 200u) << "a full disk is not asked for each item";
 }
 
 // A restore adds the items in key order, not in the order of their addresses.
 TEST(spill, items_can_be_restored_in_any_order) {
   StringDisk disk(64 * 1024);
-  Spill first;
+  SpillStore first;
   Filled filled(first);
   for (int item = 0; item < 3'000; ++item) {
     (void)filled.put(100 + static_cast<size_t>(item) % 900);
   }
-  Spill second;
+  SpillStore second;
   second.use(disk);
   for (const size_t rest : {2, 0, 1}) {
     for (size_t item = rest; item < filled.items.size(); item += 3) {
       second.put(filled.items[item].first, filled.items[item].second,
-                 Spill::SpillTiming::kRestoring);
+                 SpillStore::SpillTiming::kRestoring);
     }
   }
   second.end_restore(filled.end);
@@ -187,15 +187,16 @@ TEST(spill, items_can_be_restored_in_any_order) {
 // A discard may take effect long after it was requested.
 TEST(spill, items_added_after_a_restore_are_readable_although_the_newest_block_was_freed) {
   StringDisk disk(0);
-  Spill first;
+  SpillStore first;
   Filled filled(first);
   for (int item = 0; item < 200; ++item) {
     (void)filled.put(1'000);
   }
-  Spill second;
+  SpillStore second;
   second.use(disk);
   for (size_t item = filled.items.size(); item-- > 0;) {  // the newest block is written first
-    second.put(filled.items[item].first, filled.items[item].second, Spill::SpillTiming::kRestoring);
+    second.put(filled.items[item].first, filled.items[item].second,
+               SpillStore::SpillTiming::kRestoring);
   }
   second.end_restore(filled.end);
   Filled restored(second);
@@ -213,7 +214,7 @@ TEST(spill, items_added_after_a_restore_are_readable_although_the_newest_block_w
 
 TEST(spill, damaged_bytes_are_detected_and_never_returned) {
   StringDisk disk(0);
-  Spill spill;
+  SpillStore spill;
   spill.use(disk);
   Filled filled(spill);
   for (int item = 0; item < 300; ++item) {
@@ -230,7 +231,7 @@ TEST(spill, random_puts_and_removals_leave_the_expected_items) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     Prng prng(testing::seed(seed));
     StringDisk disk(prng.below(3) * 200'000);
-    Spill spill(seed % 2 == 0 ? Spill::kBlockBytes : 4 * SpillArea::kPageBytes);
+    SpillStore spill(seed % 2 == 0 ? SpillStore::kBlockBytes : 4 * SpillArea::kPageBytes);
     spill.use(disk);
     Filled filled(spill);
     for (int step = 0; step < 3'000; ++step) {

@@ -15,9 +15,9 @@ namespace {
 
 constexpr char kAbsent = 0;
 constexpr char kPresent = 1;
-// A snapshot is written in pieces, one per call of FrozenSource::next(). This limits the keys that
-// one call visits. The byte limit alone does not bound the time, because keys added since freeze()
-// are skipped without producing bytes.
+// A snapshot is written in pieces, one per call of TableSnapshotSource::next(). This limits the
+// keys that one call visits. The byte limit alone does not bound the time, because keys added since
+// freeze() are skipped without producing bytes.
 constexpr size_t kStepsMax = 2'000;
 // The maximum size of an entry's header in a snapshot: two varints.
 constexpr size_t kImageHeaderBytesMax = 20;
@@ -28,10 +28,11 @@ constexpr uint64_t kRecordBytesMax = limits::kValueBytesMax + 64 * 1024;
 
 // Writes the table as it was at freeze(). It merges, in key order, the live entries with the side
 // table that holds the old records of the keys changed since then.
-class Table::FrozenSource final : public SnapshotSource {
+class Table::TableSnapshotSource final : public SnapshotSource {
  public:
-  FrozenSource(Table& table, std::string header) : table_(table), header_(std::move(header)) {}
-  ~FrozenSource() override { table_.freeze_.reset(); }
+  TableSnapshotSource(Table& table, std::string header)
+      : table_(table), header_(std::move(header)) {}
+  ~TableSnapshotSource() override { table_.freeze_.reset(); }
 
   bool next(size_t bytes_target, std::string& out) override {
     if (ended_) {
@@ -296,7 +297,7 @@ std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {
   for (Cursor at = last(); at.valid() && !at.key().empty(); at = before(at.key().substr(0, 1))) {
     freeze_->last_keys[static_cast<uint8_t>(at.key().front())] = at.key();
   }
-  return std::make_unique<FrozenSource>(*this, std::move(header));
+  return std::make_unique<TableSnapshotSource>(*this, std::move(header));
 }
 
 void Table::restore_begin(size_t header_bytes) {

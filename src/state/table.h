@@ -102,7 +102,7 @@ class Table {
     friend class Table;
     std::string_view key_;
     uint64_t hash_ = 0;
-    OrderedIndex::Path path_;  // after a lookup in the hash index, only `found` is set
+    OrderedIndex::SearchPath path_;  // after a lookup in the hash index, only `found` is set
   };
 
   [[nodiscard]] LookupHint locate(std::string_view key) const;
@@ -241,7 +241,7 @@ class Table {
   static constexpr uint64_t kLookupSteps = 3;
   static constexpr uint64_t kChangeSteps = 8;
 
-  class FrozenSource;
+  class TableSnapshotSource;
   // The state of a snapshot in progress. The snapshot must show the table as it was at freeze(). So
   // if a key changes before the snapshot has reached it, `aside` saves its old state: the byte 1
   // followed by the old record, or the byte 0 if the key did not exist.

@@ -22,7 +22,7 @@
 namespace quorate::testing {
 namespace {
 
-[[noreturn]] void fail(const std::string& what) { throw ScriptError(what); }
+[[noreturn]] void fail(const std::string& what) { throw TranscriptError(what); }
 
 std::string quoted(std::string_view word) { return "\"" + std::string(word) + "\""; }
 
@@ -39,9 +39,9 @@ int hex_digit(char c) {
   fail("\\x needs two hexadecimal digits");
 }
 
-class Words {
+class LineTokenizer {
  public:
-  explicit Words(std::string_view text) : text_(text) {}
+  explicit LineTokenizer(std::string_view text) : text_(text) {}
 
   struct Word {
     std::optional<std::string> key;
@@ -156,8 +156,8 @@ Line parse_line(std::string_view raw, int number) {
   Line line;
   line.raw = raw;
   line.number = number;
-  Words words(raw);
-  Words::Word word;
+  LineTokenizer words(raw);
+  LineTokenizer::Word word;
   if (!words.next(word)) fail("the line is empty");
   if (word.key.has_value()) fail("the line starts with an option");
   line.verb = word.value;
@@ -230,9 +230,9 @@ bool write_all(const fs::path& path, const std::string& text) {
 }
 
 // Runs all blocks, stores their actual output in the transcript, and returns the differences.
-std::string run_all(const fs::path& path, Transcript& transcript, Script& script) {
+std::string run_all(const fs::path& path, Transcript& transcript, TranscriptInterpreter& script) {
   std::string differences;
-  for (Block& block : transcript.blocks) {
+  for (TranscriptBlock& block : transcript.blocks) {
     std::vector<std::string> actual = run_block(block, script);
     const std::string difference = describe_difference(block.expected, actual);
     if (!difference.empty()) {
@@ -245,7 +245,7 @@ std::string run_all(const fs::path& path, Transcript& transcript, Script& script
   return differences;
 }
 
-void check_transcript(const fs::path& path, Script& script) {
+void check_transcript(const fs::path& path, TranscriptInterpreter& script) {
   const std::string text = read_all(path);
   Transcript transcript = parse_transcript(text);
   if (!transcript.error.empty()) {
@@ -266,7 +266,7 @@ void check_transcript(const fs::path& path, Script& script) {
 
 }  // namespace
 
-void check_transcripts(const std::string& directory, const ScriptFactory& factory) {
+void check_transcripts(const std::string& directory, const InterpreterFactory& factory) {
   const std::vector<fs::path> paths = transcripts_of(directory);
   if (paths.empty()) ADD_FAILURE() << "no transcript (*.txt) in " << directory;
   for (const fs::path& path : paths) check_transcript(path, *factory());
@@ -298,7 +298,7 @@ class Parser {
   Transcript parse() {
     Transcript out;
     while (out.error.empty()) {
-      Block block;
+      TranscriptBlock block;
       take_prelude(block);
       if (at_end()) {
         out.epilogue = std::move(block.prelude);
@@ -315,13 +315,13 @@ class Parser {
  private:
   [[nodiscard]] bool at_end() const { return next_ == lines_.size(); }
 
-  void take_prelude(Block& block) {
+  void take_prelude(TranscriptBlock& block) {
     while (!at_end() && (lines_[next_].empty() || is_comment(lines_[next_]))) {
       block.prelude.push_back(lines_[next_++]);
     }
   }
 
-  std::string take_input(Block& block) {
+  std::string take_input(TranscriptBlock& block) {
     block.input_line = static_cast<int>(next_) + 1;
     while (!at_end() && !lines_[next_].empty() && lines_[next_] != kSeparator) {
       block.input.push_back(lines_[next_++]);
@@ -334,11 +334,11 @@ class Parser {
     return {};
   }
 
-  void take_expected(Block& block) {
+  void take_expected(TranscriptBlock& block) {
     while (!at_end() && !lines_[next_].empty()) block.expected.push_back(lines_[next_++]);
   }
 
-  static std::string where(const Block& block) {
+  static std::string where(const TranscriptBlock& block) {
     return "line " + std::to_string(block.input_line) + ": ";
   }
 
@@ -346,10 +346,10 @@ class Parser {
   size_t next_ = 0;
 };
 
-std::string run_line(const std::string& raw, int number, Script& script) {
+std::string run_line(const std::string& raw, int number, TranscriptInterpreter& script) {
   try {
     return script.run(parse_line(raw, number));
-  } catch (const ScriptError& error) {
+  } catch (const TranscriptError& error) {
     return std::string("error: ") + error.what();
   }
 }
@@ -381,7 +381,7 @@ Transcript parse_transcript(std::string_view text) { return Parser(split_lines(t
 
 std::string render_transcript(const Transcript& transcript) {
   std::string out;
-  for (const Block& block : transcript.blocks) {
+  for (const TranscriptBlock& block : transcript.blocks) {
     append_lines(block.prelude, out);
     append_lines(block.input, out);
     out += std::string(kSeparator) + '\n';
@@ -391,7 +391,7 @@ std::string render_transcript(const Transcript& transcript) {
   return out;
 }
 
-std::vector<std::string> run_block(const Block& block, Script& script) {
+std::vector<std::string> run_block(const TranscriptBlock& block, TranscriptInterpreter& script) {
   std::vector<std::string> output;
   int number = block.input_line;
   for (const std::string& raw : block.input) {

@@ -8,8 +8,8 @@
 //   a holds /leader token=1    expected output of all the lines above, up to an empty line
 //   b waits for /leader
 //
-// To use transcripts, derive a class from Script that implements their commands, and run all files
-// of a directory in one TEST:
+// To use transcripts, derive a class from TranscriptInterpreter that implements their commands, and
+// run all files of a directory in one TEST:
 //
 //   TEST(lock, transcripts) {
 //     quorate::testing::check_transcripts(QUORATE_TESTDATA, [] {
@@ -46,7 +46,7 @@ namespace quorate::testing {
 
 // An error in the transcript itself. The runner catches it and prints it as the output of the line
 // ("error: ..."), so that it shows in the diff.
-class ScriptError : public std::runtime_error {
+class TranscriptError : public std::runtime_error {
  public:
   using std::runtime_error::runtime_error;
 };
@@ -61,7 +61,7 @@ struct Line {
   [[nodiscard]] bool has_arg(size_t position) const { return position < args.size(); }
   [[nodiscard]] bool has(std::string_view option) const;
 
-  // These throw ScriptError if the word is missing (and has no fallback) or is not a number.
+  // These throw TranscriptError if the word is missing (and has no fallback) or is not a number.
   [[nodiscard]] const std::string& arg(size_t position) const;
   [[nodiscard]] uint64_t arg_number(size_t position) const;
   [[nodiscard]] const std::string& option(std::string_view name) const;
@@ -70,41 +70,41 @@ struct Line {
   [[nodiscard]] uint64_t option_number(std::string_view name, uint64_t fallback) const;
 };
 
-// Throws ScriptError on an unterminated quote, a bad escape, or a duplicate option.
+// Throws TranscriptError on an unterminated quote, a bad escape, or a duplicate option.
 [[nodiscard]] Line parse_line(std::string_view raw, int number);
 
-// Parses the whole word as a decimal number. Throws ScriptError if it is not one.
+// Parses the whole word as a decimal number. Throws TranscriptError if it is not one.
 [[nodiscard]] uint64_t parse_number(std::string_view word);
 
 // Parses a number with a unit (us, ms, s, m, h) into microseconds: "10s" is 10'000'000. Throws
-// ScriptError if the word has another form.
+// TranscriptError if the word has another form.
 [[nodiscard]] int64_t parse_duration_micros(std::string_view word);
 
 // Interprets the lines of a transcript. Each file gets a new instance, so no state leaks.
-class Script {
+class TranscriptInterpreter {
  public:
-  Script() = default;
-  Script(const Script&) = delete;
-  Script& operator=(const Script&) = delete;
-  virtual ~Script() = default;
+  TranscriptInterpreter() = default;
+  TranscriptInterpreter(const TranscriptInterpreter&) = delete;
+  TranscriptInterpreter& operator=(const TranscriptInterpreter&) = delete;
+  virtual ~TranscriptInterpreter() = default;
 
   // Executes one input line and returns its output, which need not end with a newline. Throw
-  // ScriptError for an unknown command or a bad argument. The runner prints it as "error: ...".
+  // TranscriptError for an unknown command or a bad argument. The runner prints it as "error: ...".
   virtual std::string run(const Line& line) = 0;
 };
 
-using ScriptFactory = std::function<std::unique_ptr<Script>()>;
+using InterpreterFactory = std::function<std::unique_ptr<TranscriptInterpreter>()>;
 
 // Runs every *.txt file of the directory in name order. Each file that differs causes one gtest
 // failure with a diff. A directory without transcripts is a failure too. The path may be relative
 // to the repository root, as QUORATE_TESTDATA is.
-void check_transcripts(const std::string& directory, const ScriptFactory& factory);
+void check_transcripts(const std::string& directory, const InterpreterFactory& factory);
 
 // The parser, runner and renderer below use neither files nor gtest, so that their own tests can
 // observe failures. render(parse(text)) equals text, except for trailing whitespace and repeated
 // empty lines between blocks.
 
-struct Block {
+struct TranscriptBlock {
   std::vector<std::string> prelude;  // comments and empty lines before the input
   std::vector<std::string> input;    // verbatim, including comments
   std::vector<std::string> expected;
@@ -112,7 +112,7 @@ struct Block {
 };
 
 struct Transcript {
-  std::vector<Block> blocks;
+  std::vector<TranscriptBlock> blocks;
   std::vector<std::string> epilogue;  // comments after the last block
   std::string error;                  // a parse error with its line number, or empty
 };
@@ -121,7 +121,8 @@ struct Transcript {
 [[nodiscard]] std::string render_transcript(const Transcript& transcript);
 
 // Runs the block's input lines, and returns their output in the form that a transcript stores.
-[[nodiscard]] std::vector<std::string> run_block(const Block& block, Script& script);
+[[nodiscard]] std::vector<std::string> run_block(const TranscriptBlock& block,
+                                                 TranscriptInterpreter& script);
 
 // Returns a diff with "- expected" and "+ actual" lines, or an empty string if they are equal.
 [[nodiscard]] std::string describe_difference(const std::vector<std::string>& expected,

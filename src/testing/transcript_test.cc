@@ -17,7 +17,7 @@ namespace {
 
 namespace fs = std::filesystem;
 
-class CounterScript : public Script {
+class CounterScript : public TranscriptInterpreter {
  public:
   std::string run(const Line& line) override {
     if (line.verb == "add") {
@@ -27,14 +27,14 @@ class CounterScript : public Script {
     if (line.verb == "quiet") return "";
     if (line.verb == "gap") return "above\n\nbelow  \n";
     if (line.verb == "echo") return line.arg(0);
-    throw ScriptError("no such verb: " + line.verb);
+    throw TranscriptError("no such verb: " + line.verb);
   }
 
  private:
   uint64_t count_ = 0;
 };
 
-std::unique_ptr<Script> make_counter() { return std::make_unique<CounterScript>(); }
+std::unique_ptr<TranscriptInterpreter> make_counter() { return std::make_unique<CounterScript>(); }
 
 // A temporary directory that is removed when the test ends.
 class Directory {
@@ -217,7 +217,7 @@ TEST(line, the_parse_error_for_a_malformed_line_gives_the_reason) {
     try {
       static_cast<void>(parse_line(row.raw, 1));
       ADD_FAILURE() << row.raw;
-    } catch (const ScriptError& error) {
+    } catch (const TranscriptError& error) {
       EXPECT_STREQ(error.what(), row.error) << row.raw;
     }
   }
@@ -235,7 +235,7 @@ TEST(line, a_duration_is_parsed_only_with_a_valid_unit_suffix) {
                       {"1h", 3'600'000'000}};
   for (const Row& row : rows) EXPECT_EQ(parse_duration_micros(row.word), row.micros);
   for (const char* word : {"", "10", "s", "-1s", "1d", "9223372036854775807s"}) {
-    EXPECT_THROW(static_cast<void>(parse_duration_micros(word)), ScriptError) << word;
+    EXPECT_THROW(static_cast<void>(parse_duration_micros(word)), TranscriptError) << word;
   }
 }
 

@@ -3,8 +3,8 @@
 
 namespace quorate::verb::detail {
 
-bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done) {
-  FieldInput(source).visit("", verb, kAnyValue);
+bool read_arguments(MutableValueRef verb, FieldSource& source, AnyAnswerCallback& done) {
+  RequestFieldReader(source).visit("", verb, kAnyValue);
   const Status status = source.finish();
   if (!status.ok()) {
     fail_call(done, status);
@@ -12,7 +12,7 @@ bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done)
   return status.ok();
 }
 
-void deliver_answer(Printable answer, const AnswerOrigin& origin, PrintableDone& done) {
+void deliver_answer(AnyAnswerRef answer, const AnswerOrigin& origin, AnyAnswerCallback& done) {
   done(answer, origin);
 }
 

@@ -2,7 +2,7 @@
 // AnyApi: a service as the protocols (HTTP, Redis, command line) see it: a table of its commands
 // and queries ("verbs", see rules.h), which can be called without knowing their C++ types.
 //
-//   request --> FieldSource --> VerbInfo::call --> Api::call() --> Printable --> FieldSink
+//   request --> FieldSource --> VerbInfo::call --> Api::call() --> AnyAnswerRef --> FieldSink
 #pragma once
 
 #include <algorithm>
@@ -19,7 +19,7 @@
 
 namespace quorate::verb {
 
-using PrintableDone = UniqueFunction<void(const Result<Printable>&, const AnswerOrigin&)>;
+using AnyAnswerCallback = UniqueFunction<void(const Result<AnyAnswerRef>&, const AnswerOrigin&)>;
 
 struct VerbInfo {
   Verb verb;
@@ -32,7 +32,7 @@ struct VerbInfo {
   // Executes the operation with the arguments in `source`. Unknown arguments are an error. If the
   // operation has to wait, returns an id that can be passed to give_up() to cancel it.
   uint64_t (*call)(PolledApi& api, FieldSource& source, const CallOptions& options,
-                   PrintableDone done) = nullptr;
+                   AnyAnswerCallback done) = nullptr;
   // Reads every argument from `source`, but does not execute the operation. schema.h uses this to
   // discover the arguments, by passing a source that records which fields are read.
   void (*ask)(FieldSource& source) = nullptr;
@@ -53,17 +53,19 @@ namespace detail {
 
 // Fills the fields of `verb` from the request in `source`. If that fails, it passes the error to
 // `done` and returns false.
-[[nodiscard]] bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done);
-void deliver_answer(Printable answer, const AnswerOrigin& origin, PrintableDone& done);
+[[nodiscard]] bool read_arguments(MutableValueRef verb, FieldSource& source,
+                                  AnyAnswerCallback& done);
+void deliver_answer(AnyAnswerRef answer, const AnswerOrigin& origin, AnyAnswerCallback& done);
 
-// Returns a callback that converts a typed response to a Printable and passes it to `done`. To keep
-// the binary small, it is not inlined, so all requests with the same response type share one copy.
+// Returns a callback that converts a typed response to an AnyAnswerRef and passes it to `done`. To
+// keep the binary small, it is not inlined, so all requests with the same response type share one
+// copy.
 template <class Answer>
-[[gnu::noinline]] OnAnswer<Answer> as_printable(PrintableDone& done) {
+[[gnu::noinline]] OnAnswer<Answer> as_printable(AnyAnswerCallback& done) {
   return
       [done = std::move(done)](const Result<Answer>& answer, const AnswerOrigin& origin) mutable {
         if (answer.ok()) {
-          deliver_answer(Printable(*answer), origin, done);
+          deliver_answer(AnyAnswerRef(*answer), origin, done);
         } else {
           fail_call(done, answer.status(), origin);
         }
@@ -72,7 +74,7 @@ template <class Answer>
 
 template <class M, class V>
 uint64_t call_verb(PolledApi& api, FieldSource& source, const CallOptions& options,
-                   PrintableDone done) {
+                   AnyAnswerCallback done) {
   V verb;
   if (!read_arguments(mutable_value_of(verb), source, done)) {
     return 0;
@@ -83,15 +85,15 @@ uint64_t call_verb(PolledApi& api, FieldSource& source, const CallOptions& optio
 template <class V>
 void ask_fields(FieldSource& source) {
   V verb;
-  FieldInput(source).visit("", mutable_value_of(verb), kAnyValue);
+  RequestFieldReader(source).visit("", mutable_value_of(verb), kAnyValue);
 }
 
 template <class Answer>
 void show_answer(FieldSink& sink) {
   if constexpr (requires { Answer::example(); }) {
-    Printable(Answer::example()).print(sink);
+    AnyAnswerRef(Answer::example()).print(sink);
   } else {
-    Printable(Answer()).print(sink);
+    AnyAnswerRef(Answer()).print(sink);
   }
 }
 
@@ -158,7 +160,7 @@ class AnyApi {
   // Calls the verb with the arguments in `source`. `done` runs once, possibly before this function
   // returns. To cancel the call, pass the returned id to give_up(); `done` then does not run.
   uint64_t call(const VerbInfo& verb, FieldSource& source, const CallOptions& options,
-                PrintableDone done) const {
+                AnyAnswerCallback done) const {
     return verb.call(*api_, source, options, std::move(done));
   }
   void give_up(uint64_t call) const { api_->give_up(call); }

@@ -347,7 +347,7 @@ void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options,
   if constexpr (requires { V::kIsHeartbeat; }) {
     send_heartbeat(group, encodable<typename M::Query>(verb), options, reader(done));
   } else {
-    const LocalRead here = proposer().read_here(group, M::kService, options.mode);
+    const LocalReadView here = proposer().read_here(group, M::kService, options.mode);
     if (const M* const machine = typed<M>(here.machine)) {
       typename M::Answer response = machine->query(typename M::Query(verb), here.now);
       done(chosen<typename V::Answer>(response), here.origin);
@@ -423,7 +423,7 @@ std::shared_ptr<typename Api<M>::template RetainedCall<V>> Api<M>::keep(const V&
   // every repetition would get the stored, empty answer of the first attempt. The pointer to the
   // caller is cleared because it may dangle before the call ends. The caller's rights have already
   // been checked.
-  kept->options.key = MayBlock<V> && options.until != Instant() ? CommandKey() : options.key;
+  kept->options.key = MayBlock<V> && options.until != Instant() ? IdempotencyKey() : options.key;
   kept->options.caller = nullptr;
   kept->options.kept_user = options.user();
   return kept;
@@ -542,15 +542,15 @@ void Api<M>::read_all(const V& verb, const CallOptions& options, DoneOf<V> done)
 // Api<M>. A custom M::Api derives either from Api<M> (the lock service) or directly from PolledApi
 // (the cache).
 template <class M>
-struct ApiChoice {
+struct ApiSelector {
   using Type = Api<M>;
 };
 template <class M>
 requires requires { typename M::Api; }
-struct ApiChoice<M> {
+struct ApiSelector<M> {
   using Type = typename M::Api;
 };
 template <class M>
-using ApiOf = typename ApiChoice<M>::Type;
+using ApiOf = typename ApiSelector<M>::Type;
 
 }  // namespace quorate::verb

@@ -55,7 +55,7 @@ inline constexpr uint8_t kEveryVersion = UINT8_MAX;
 
 // Finds the oldest encoding version that can hold a command or query, so that older releases can
 // read it whenever possible. Newer fields do not count if they have their default values.
-class VersionOf {
+class MinVersionFinder {
  public:
   template <class T>
   void operator()(std::string_view, const T& value, const Rule& rule = kAnyValue) {
@@ -71,7 +71,7 @@ class VersionOf {
   // alternative is encoded with a version of its own.
   template <class T>
   void descend(const T& value) {
-    if constexpr (FieldsValue<T>) {
+    if constexpr (StructWithFields<T>) {
       T::fields(value, *this);
     } else if constexpr (kIsList<T>) {
       for (const auto& item : value) {
@@ -88,18 +88,18 @@ class VersionOf {
 template <class T>
 [[nodiscard]] uint8_t version_of(const T& value) {
   if constexpr (verb_of<T>().version != 0) {
-    VersionOf finder;
+    MinVersionFinder finder;
     T::fields(value, finder);
     return finder.version;
   }
   return 0;
 }
 
-class ToBytes {
+class FieldEncoder {
  public:
   // `words` says where the message goes when a field holds an error. If `words` is null, the
   // message is written to `out` as part of the field. If not, the message is appended to `*words`.
-  explicit ToBytes(std::string& out, std::string* words = nullptr, uint8_t version = 0)
+  explicit FieldEncoder(std::string& out, std::string* words = nullptr, uint8_t version = 0)
       : writer_(out), words_(words), version_(version) {}
 
   template <class T>
@@ -186,10 +186,10 @@ class ToBytes {
 
 // Writes the fields of a stored record. Fields that were added in later releases (Rule::since) are
 // written only up to the last one that has a non-default value.
-class RecordToBytes {
+class RecordEncoder {
  public:
   template <class Record>
-  RecordToBytes(const Record& record, std::string& out) : to_(out) {
+  RecordEncoder(const Record& record, std::string& out) : to_(out) {
     AppendedFields appended;
     Record::fields(record, appended);
     left_ = appended.used;
@@ -222,15 +222,15 @@ class RecordToBytes {
     size_t used = 0;
   };
 
-  ToBytes to_;
+  FieldEncoder to_;
   size_t left_ = 0;
 };
 
-class FromBytes {
+class FieldDecoder {
  public:
   // If fields of a response hold errors, their messages are encoded at the start of the response,
   // where they are easy to strip. Pass those messages as `words`; see words_of().
-  explicit FromBytes(Reader& reader, std::string_view words = {}, uint8_t version = 0)
+  explicit FieldDecoder(Reader& reader, std::string_view words = {}, uint8_t version = 0)
       : reader_(reader), words_(words), version_(version) {}
 
   template <class T>
@@ -353,9 +353,9 @@ class FromBytes {
 
 // Reads the fields of a stored record. A record may end before the fields that newer releases have
 // added (Rule::since); those fields are then left unchanged.
-class RecordFromBytes {
+class RecordDecoder {
  public:
-  explicit RecordFromBytes(Reader& reader) : reader_(reader), from_(reader) {}
+  explicit RecordDecoder(Reader& reader) : reader_(reader), from_(reader) {}
 
   template <class T>
   [[gnu::always_inline]] void operator()(std::string_view, T& value, const Rule& rule = kAnyValue) {
@@ -374,7 +374,7 @@ class RecordFromBytes {
 
  private:
   Reader& reader_;
-  FromBytes from_;
+  FieldDecoder from_;
   bool ends_unset_ = false;
 };
 
@@ -383,7 +383,7 @@ class RecordFromBytes {
 // queries. `verb` may be that variant or one of its alternatives.
 template <class Variant, class T>
 uint8_t write_verb(const T& verb, std::string& out) {
-  ToBytes to(out);
+  FieldEncoder to(out);
   if constexpr (std::same_as<Variant, T>) {
     std::visit([&to](const auto& chosen) { to.alternative<Variant>(chosen); }, verb);
   } else {
@@ -406,11 +406,11 @@ template <class... V>
 // identifies a struct's type. read_value() reverses this function.
 template <class T>
 void write_value(const T& value, std::string& out) {
-  if constexpr (FieldsValue<T>) {
-    RecordToBytes to(value, out);
+  if constexpr (StructWithFields<T>) {
+    RecordEncoder to(value, out);
     T::fields(value, to);
   } else {
-    ToBytes to(out);
+    FieldEncoder to(out);
     to("", value);
   }
 }
@@ -419,12 +419,12 @@ void write_value(const T& value, std::string& out) {
 template <class T>
 [[nodiscard]] bool read_value(std::string_view bytes, T& value) {
   Reader reader(bytes);
-  if constexpr (FieldsValue<T>) {
-    RecordFromBytes from(reader);
+  if constexpr (StructWithFields<T>) {
+    RecordDecoder from(reader);
     T::fields(value, from);
     return from.done();
   } else {
-    FromBytes(reader).decode_into(value);
+    FieldDecoder(reader).decode_into(value);
     return reader.done();
   }
 }
@@ -452,10 +452,10 @@ template <class V>
 class OwnedVerb {
  public:
   explicit OwnedVerb(const V& verb) : bytes_(std::make_unique<std::string>()) {
-    ToBytes to(*bytes_, nullptr, kEveryVersion);
+    FieldEncoder to(*bytes_, nullptr, kEveryVersion);
     to("", verb);
     Reader reader(*bytes_);
-    FromBytes(reader, {}, kEveryVersion).decode_into(verb_);
+    FieldDecoder(reader, {}, kEveryVersion).decode_into(verb_);
     ASSERT(reader.done());
   }
   V& operator*() { return verb_; }
@@ -505,7 +505,7 @@ void write_answer(const Answer& answer, std::string& out) {
           const size_t begin = out.size();
           encode_status(refusal_of(chosen), out);
           std::string words;
-          ToBytes to(out, &words);
+          FieldEncoder to(out, &words);
           to.alternative<Answer>(chosen);
           if (!words.empty()) {
             put_words_first(words, begin, out);
@@ -524,7 +524,7 @@ template <class Answer>
     return status;
   }
   Answer answer;
-  FromBytes(reader, words_of(bytes)).take_variant(answer);
+  FieldDecoder(reader, words_of(bytes)).take_variant(answer);
   const auto code_of = [](const auto& chosen) { return refusal_of(chosen).code(); };
   if (!reader.done() || std::visit(code_of, answer) != status.code()) {
     return Status(Code::kCorrupted, "cannot decode the response");

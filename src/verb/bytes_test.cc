@@ -6,8 +6,8 @@
 
 #include "verb/check.h"
 #include "verb/declared_test.h"
-#include "verb/machine_verbs.h"
 #include "verb/records_test.h"
+#include "verb/verb_machine_base.h"
 
 namespace quorate::verb {
 namespace {
@@ -45,7 +45,7 @@ struct NewPaint {
 
 using Old = std::variant<Paint>;
 using New = std::variant<NewPaint, Paint>;
-using OldMachine = MachineVerbs<Old, Old, std::variant<Status, Done>>;
+using OldMachine = VerbMachineBase<Old, Old, std::variant<Status, Done>>;
 
 TEST(verb_bytes, a_command_is_encoded_in_the_oldest_version_that_can_represent_it) {
   const struct {

@@ -35,8 +35,8 @@ struct CallOptions {
   Duration timeout = Duration::seconds(10);
   const Caller* caller = nullptr;  // only used until call() returns; null has all rights
   // `key` and `fence` apply only to commands (writes), not to queries.
-  CommandKey key = {};  // the idempotency key, which makes a retry safe
-  Fence fence = {};     // a fencing token; only the commands in the service's Fenced::Op accept one
+  IdempotencyKey key = {};  // the idempotency key, which makes a retry safe
+  Fence fence = {};  // a fencing token; only the commands in the service's Fenced::Op accept one
   // The consistency level. It applies only to queries.
   ReadMode mode = {};
   // For blocking operations: the time at which to stop waiting. Zero makes the call non-blocking.

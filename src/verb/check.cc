@@ -41,7 +41,7 @@ std::string shown_amount(uint64_t value, LimitUnit measure) {
 // accept exactly the same values as the fast check, LimitChecker in check.h.
 class Validator final : public ConstVisitor {
  public:
-  void visit(std::string_view name, ConstValue value, const Rule& rule) override {
+  void visit(std::string_view name, ConstValueRef value, const Rule& rule) override {
     const size_t outer = path_.size();
     path_.append(path_.empty() || name.empty() ? "" : ".").append(name);
     check_value(value, rule);
@@ -51,9 +51,9 @@ class Validator final : public ConstVisitor {
   [[nodiscard]] const Status& status() const { return status_; }
 
  private:
-  void check_value(ConstValue value, const Rule& rule);
-  void check_struct(ConstValue value);
-  void check_list(ConstItems items, const Rule& rule);
+  void check_value(ConstValueRef value, const Rule& rule);
+  void check_struct(ConstValueRef value);
+  void check_list(ConstValueSpan items, const Rule& rule);
   template <class T>
   void check_size(const T& value, const Rule& rule, LimitUnit measure) {
     if (!is_within(value, rule)) {
@@ -65,11 +65,11 @@ class Validator final : public ConstVisitor {
   Status status_;
 };
 
-void Validator::check_value(ConstValue value, const Rule& rule) {
+void Validator::check_value(ConstValueRef value, const Rule& rule) {
   if (!status_.ok()) {
     return;
   }
-  const ConstType& type = *value.type;
+  const ConstTypeInfo& type = *value.type;
   if (type.fields != nullptr) {
     return check_struct(value);
   }
@@ -82,7 +82,7 @@ void Validator::check_value(ConstValue value, const Rule& rule) {
     case ValueKind::kPairs: return check_list(type.items(value.address), rule);
     case ValueKind::kVariant: return check_value(type.items(value.address).first, kAnyValue);
     case ValueKind::kOptional:
-      if (const ConstItems content = type.items(value.address); content.size != 0) {
+      if (const ConstValueSpan content = type.items(value.address); content.size != 0) {
         check_value(content.first, rule);
       }
       return;
@@ -90,7 +90,7 @@ void Validator::check_value(ConstValue value, const Rule& rule) {
   }
 }
 
-void Validator::check_struct(ConstValue value) {
+void Validator::check_struct(ConstValueRef value) {
   value.type->fields(value.address, *this);
   // A struct's error() method checks conditions across fields, and assumes that each field is valid
   // by itself. So call it only if no violation has been found.
@@ -101,7 +101,7 @@ void Validator::check_struct(ConstValue value) {
   }
 }
 
-void Validator::check_list(ConstItems items, const Rule& rule) {
+void Validator::check_list(ConstValueSpan items, const Rule& rule) {
   check_size(uint64_t{items.size}, rule, LimitUnit::kItems);
   const size_t outer = path_.size();
   for (size_t at = 0; at < items.size && status_.ok(); ++at) {
@@ -149,14 +149,14 @@ Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, Limi
   return Status(Code::kInvalidArgument, must + "be " + range);
 }
 
-Status explain_violation(ConstValue verb) {
+Status explain_violation(ConstValueRef verb) {
   Validator validator;
   validator.visit("", verb, kAnyValue);
   ASSERT(!validator.status().ok(), "the fast check rejected a request that the validator accepts");
   return validator.status();
 }
 
-bool is_valid(ConstValue value, const Rule& rule) {
+bool is_valid(ConstValueRef value, const Rule& rule) {
   Validator validator;
   validator.visit("", value, rule);
   return validator.status().ok();

@@ -110,10 +110,10 @@ class LimitChecker {
 
 // The second, slow pass of check(): returns an error that describes the first field that violates
 // its rule. REQUIRES: LimitChecker has found a violation.
-[[nodiscard]] Status explain_violation(ConstValue verb);
+[[nodiscard]] Status explain_violation(ConstValueRef verb);
 // Returns true if the value satisfies the rule, like LimitChecker::fits(), but for a value whose
 // type is only known at run time.
-[[nodiscard]] bool is_valid(ConstValue value, const Rule& rule);
+[[nodiscard]] bool is_valid(ConstValueRef value, const Rule& rule);
 
 // Validates the fields of a command or query. T may also be a variant of commands or queries.
 template <class T>

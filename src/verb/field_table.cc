@@ -34,9 +34,9 @@ uint64_t load_number(const void* address, uint32_t bytes) {
 
 }  // namespace
 
-uint64_t ConstValue::number() const { return load_number(address, type->bytes); }
+uint64_t ConstValueRef::number() const { return load_number(address, type->bytes); }
 
-bool ConstValue::is_default() const {
+bool ConstValueRef::is_default() const {
   switch (type->kind) {
     case ValueKind::kText: return as<std::string_view>().empty();
     case ValueKind::kFlag:
@@ -57,13 +57,13 @@ bool ConstValue::is_default() const {
   return type->is_default(address);
 }
 
-ConstValue ConstItems::operator[](size_t at) const {
+ConstValueRef ConstValueSpan::operator[](size_t at) const {
   return {static_cast<const char*>(first.address) + at * first.type->bytes, first.type};
 }
 
-uint64_t MutableValue::number() const { return load_number(address, type->bytes); }
+uint64_t MutableValueRef::number() const { return load_number(address, type->bytes); }
 
-void MutableValue::set_number(uint64_t number) const {
+void MutableValueRef::set_number(uint64_t number) const {
   switch (type->bytes) {
     case 8: return store_integer<uint64_t>(number, address);
     case 4: return store_integer<uint32_t>(number, address);
@@ -72,6 +72,6 @@ void MutableValue::set_number(uint64_t number) const {
   }
 }
 
-MutableValue MutableValue::add_item() const { return {type->add_item(address), type->item}; }
+MutableValueRef MutableValueRef::add_item() const { return {type->add_item(address), type->item}; }
 
 }  // namespace quorate::verb

@@ -37,9 +37,9 @@ enum class ValueKind : uint8_t {
   kStamp,
   kOptional,
   kList,
-  kPairs,  // a list of name-value pairs; see PairValue
+  kPairs,  // a list of name-value pairs; see NameValuePair
   kVariant,
-  kWord,  // a struct that clients write as one string; see WordValue
+  kWord,  // a struct that clients write as one string; see StringEncodedValue
   kStruct,
   kOpaque,  // a type that only the byte format supports, such as std::string
 };
@@ -63,13 +63,13 @@ consteval ValueKind value_kind_of() {
   } else if constexpr (kIsOptional<T>) {
     return ValueKind::kOptional;
   } else if constexpr (kIsList<T>) {
-    return PairValue<typename T::value_type> ? ValueKind::kPairs : ValueKind::kList;
+    return NameValuePair<typename T::value_type> ? ValueKind::kPairs : ValueKind::kList;
   } else if constexpr (kIsVariant<T>) {
     return ValueKind::kVariant;
-  } else if constexpr (WordValue<T>) {
+  } else if constexpr (StringEncodedValue<T>) {
     return ValueKind::kWord;
   } else {
-    return FieldsValue<T> ? ValueKind::kStruct : ValueKind::kOpaque;
+    return StructWithFields<T> ? ValueKind::kStruct : ValueKind::kOpaque;
   }
 }
 
@@ -80,13 +80,13 @@ consteval ValueKind value_kind_of() {
 
 // ---- reading a struct ---------------------------------------------------------------------------
 
-struct ConstType;
+struct ConstTypeInfo;
 class ConstVisitor;
 
 // A read-only reference to a value of any type that a field can have.
-struct ConstValue {
+struct ConstValueRef {
   const void* address;
-  const ConstType* type;
+  const ConstTypeInfo* type;
 
   // REQUIRES: T is the type of the value.
   template <class T>
@@ -101,22 +101,22 @@ struct ConstValue {
 };
 
 // The content of a list, an optional or a variant: `size` consecutive values.
-struct ConstItems {
-  ConstValue first;
+struct ConstValueSpan {
+  ConstValueRef first;
   size_t size;
 
-  [[nodiscard]] ConstValue operator[](size_t at) const;
+  [[nodiscard]] ConstValueRef operator[](size_t at) const;
 };
 
 // Describes a type at run time, with the functions for reading a value of it. A function that does
 // not apply to the type is null.
-struct ConstType {
+struct ConstTypeInfo {
   ValueKind kind;
   uint32_t bytes;                                // sizeof
   std::span<const std::string_view> names = {};  // the names of an enumeration's values
 
   // For a list, an optional or a variant: returns the values that it contains.
-  ConstItems (*items)(const void* container) = nullptr;
+  ConstValueSpan (*items)(const void* container) = nullptr;
   // For lists: visits one default-constructed item, so that the documentation can show the fields
   // of an item.
   void (*visit_example)(ConstVisitor& visitor, const Rule& rule) = nullptr;
@@ -137,7 +137,7 @@ class ConstVisitor {
   template <class T>
   void operator()(std::string_view name, const T& value, const Rule& rule = kAnyValue);
 
-  virtual void visit(std::string_view name, ConstValue value, const Rule& rule) = 0;
+  virtual void visit(std::string_view name, ConstValueRef value, const Rule& rule) = 0;
 
  protected:
   ~ConstVisitor() = default;
@@ -149,20 +149,20 @@ void visit_const_fields(const void* value, ConstVisitor& visitor) {
 }
 
 template <class T>
-constexpr ConstType make_const_type();
+constexpr ConstTypeInfo make_const_type();
 template <class T>
-inline constexpr ConstType kConstTypeOf = make_const_type<T>();
+inline constexpr ConstTypeInfo kConstTypeOf = make_const_type<T>();
 
 template <class T>
-[[nodiscard]] ConstValue const_value_of(const T& value) {
+[[nodiscard]] ConstValueRef const_value_of(const T& value) {
   return {&value, &kConstTypeOf<T>};
 }
 
 namespace detail {
 
 template <class... T>
-ConstValue alternative_of(const std::variant<T...>& variant) {
-  ConstValue chosen = {};
+ConstValueRef alternative_of(const std::variant<T...>& variant) {
+  ConstValueRef chosen = {};
   ((std::holds_alternative<T>(variant) &&
     (chosen = {std::get_if<T>(&variant), &kConstTypeOf<T>}, true)) ||
    ...);
@@ -170,15 +170,15 @@ ConstValue alternative_of(const std::variant<T...>& variant) {
 }
 
 template <class T>
-ConstItems items_of(const void* address) {
+ConstValueSpan items_of(const void* address) {
   const T& container = *static_cast<const T*>(address);
   if constexpr (kIsVariant<T>) {
     return {alternative_of(container), 1};
   } else if constexpr (kIsOptional<T>) {
     if (!container.has_value()) {
-      return ConstItems{};
+      return ConstValueSpan{};
     }
-    return ConstItems{const_value_of(*container), 1};
+    return ConstValueSpan{const_value_of(*container), 1};
   } else {
     return {{container.data(), &kConstTypeOf<typename T::value_type>}, container.size()};
   }
@@ -190,14 +190,14 @@ void visit_example(ConstVisitor& visitor, const Rule& rule) {
 }
 
 template <class T>
-constexpr void add_struct_functions(ConstType& type) {
-  if constexpr (FieldsValue<T>) {
+constexpr void add_struct_functions(ConstTypeInfo& type) {
+  if constexpr (StructWithFields<T>) {
     type.fields = visit_const_fields<T>;
   }
-  if constexpr (WordValue<T>) {
+  if constexpr (StringEncodedValue<T>) {
     type.word = [](const void* at) -> std::string { return text_of(*static_cast<const T*>(at)); };
   }
-  if constexpr (PairValue<T>) {
+  if constexpr (NameValuePair<T>) {
     type.pair = [](const void* at) -> std::pair<std::string_view, std::string_view> {
       return {static_cast<const T*>(at)->name, static_cast<const T*>(at)->value};
     };
@@ -214,8 +214,8 @@ constexpr void add_struct_functions(ConstType& type) {
 // another struct need that function. Keeping it separate avoids compiling operator== for every
 // request type and list item.
 template <class T>
-inline constexpr ConstType kComparableTypeOf = [] {
-  ConstType type = kConstTypeOf<T>;
+inline constexpr ConstTypeInfo kComparableTypeOf = [] {
+  ConstTypeInfo type = kConstTypeOf<T>;
   type.is_default = [](const void* at) { return *static_cast<const T*>(at) == T(); };
   return type;
 }();
@@ -223,9 +223,9 @@ inline constexpr ConstType kComparableTypeOf = [] {
 }  // namespace detail
 
 template <class T>
-constexpr ConstType make_const_type() {
+constexpr ConstTypeInfo make_const_type() {
   constexpr ValueKind kKind = value_kind_of<T>();
-  ConstType type = {.kind = kKind, .bytes = sizeof(T)};
+  ConstTypeInfo type = {.kind = kKind, .bytes = sizeof(T)};
   if constexpr (kKind == ValueKind::kEnum) {
     type.names = kNamesOf<T>;
   } else if constexpr (kIsList<T> || kIsOptional<T> || kIsVariant<T>) {
@@ -250,13 +250,13 @@ void ConstVisitor::operator()(std::string_view name, const T& value, const Rule&
 
 // ---- filling a struct ---------------------------------------------------------------------------
 
-struct MutableType;
+struct MutableTypeInfo;
 class MutableVisitor;
 
 // A writable reference to a value of any type that a client can send or receive.
-struct MutableValue {
+struct MutableValueRef {
   void* address;
-  const MutableType* type;
+  const MutableTypeInfo* type;
 
   // REQUIRES: T is the type of the value.
   template <class T>
@@ -268,18 +268,18 @@ struct MutableValue {
   [[nodiscard]] uint64_t number() const;
   void set_number(uint64_t number) const;
   // Appends a default item to a list, or gives an empty optional a value. Returns that item.
-  [[nodiscard]] MutableValue add_item() const;
+  [[nodiscard]] MutableValueRef add_item() const;
 };
 
 // Describes a type at run time, with the functions for filling a value of it. A function that does
 // not apply to the type is null.
-struct MutableType {
+struct MutableTypeInfo {
   ValueKind kind;
   uint32_t bytes;                                // sizeof
   std::span<const std::string_view> names = {};  // the names of an enumeration's values
 
   // These members are set only for containers, such as lists and optionals.
-  const MutableType* item = nullptr;
+  const MutableTypeInfo* item = nullptr;
   void* (*add_item)(void* container) = nullptr;
   void (*add_pair)(void* list, std::string_view name, std::string_view value) = nullptr;
 
@@ -289,10 +289,10 @@ struct MutableType {
   // through the visitor, and converts it to T.
   void (*input_fields)(void* value, MutableVisitor& visitor) = nullptr;
 
-  // For structs that clients write as one string (WordValue). If parse() fails, the value is
-  // unchanged.
+  // For structs that clients write as one string (StringEncodedValue). If parse() fails, the value
+  // is unchanged.
   Status (*parse)(std::string_view text, void* value) = nullptr;
-  ConstValue (*view)(const void* value) = nullptr;
+  ConstValueRef (*view)(const void* value) = nullptr;
 };
 
 // A visitor that fills the fields of a struct. Pass it to the struct's fields() as `io`; visit() is
@@ -302,7 +302,7 @@ class MutableVisitor {
   template <class T>
   void operator()(std::string_view name, T& value, const Rule& rule = kAnyValue);
 
-  virtual void visit(std::string_view name, MutableValue value, const Rule& rule) = 0;
+  virtual void visit(std::string_view name, MutableValueRef value, const Rule& rule) = 0;
 
  protected:
   ~MutableVisitor() = default;
@@ -314,12 +314,12 @@ void visit_mutable_fields(void* value, MutableVisitor& visitor) {
 }
 
 template <class T>
-constexpr MutableType make_mutable_type();
+constexpr MutableTypeInfo make_mutable_type();
 template <class T>
-inline constexpr MutableType kMutableTypeOf = make_mutable_type<T>();
+inline constexpr MutableTypeInfo kMutableTypeOf = make_mutable_type<T>();
 
 template <class T>
-[[nodiscard]] MutableValue mutable_value_of(T& value) {
+[[nodiscard]] MutableValueRef mutable_value_of(T& value) {
   return {&value, &kMutableTypeOf<T>};
 }
 
@@ -364,12 +364,12 @@ Status parse_word(std::string_view text, void* value) {
 }  // namespace detail
 
 template <class T>
-constexpr MutableType make_mutable_type() {
+constexpr MutableTypeInfo make_mutable_type() {
   constexpr ValueKind kKind = value_kind_of<T>();
   static_assert(
       kKind != ValueKind::kSigned && kKind != ValueKind::kVariant && kKind != ValueKind::kOpaque,
       "the protocols cannot read a field of this type");
-  MutableType type = {.kind = kKind, .bytes = sizeof(T)};
+  MutableTypeInfo type = {.kind = kKind, .bytes = sizeof(T)};
   if constexpr (kKind == ValueKind::kEnum) {
     type.names = kNamesOf<T>;
   } else if constexpr (kKind == ValueKind::kPairs) {

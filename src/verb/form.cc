@@ -9,7 +9,7 @@ namespace {
 
 // Returns true if the client must supply the field. That is the case if the field's default value,
 // which `value` holds, violates its rule.
-bool must_be_given(MutableValue value, const Rule& rule) {
+bool must_be_given(MutableValueRef value, const Rule& rule) {
   switch (value.type->kind) {
     case ValueKind::kText: return !is_within(value.as<std::string_view>(), rule);
     case ValueKind::kNumber: return !is_within(value.number(), rule);
@@ -24,15 +24,15 @@ bool must_be_given(MutableValue value, const Rule& rule) {
 // Returns the object into which the client's input for a field is written. If the field is a
 // std::optional, a value is created inside it first. So call this function only for fields that the
 // client has sent.
-MutableValue target_of(MutableValue value) {
+MutableValueRef target_of(MutableValueRef value) {
   if (value.type->kind == ValueKind::kOptional) {
     return value.add_item();
   }
   return value;
 }
 
-void read_item(FieldSource& source, MutableValue item, const Rule& rule) {
-  FieldInput input(source);
+void read_item(FieldSource& source, MutableValueRef item, const Rule& rule) {
+  RequestFieldReader input(source);
   if (item.type->input_fields != nullptr) {
     item.type->input_fields(item.address, input);
   } else {
@@ -42,7 +42,7 @@ void read_item(FieldSource& source, MutableValue item, const Rule& rule) {
 
 }  // namespace
 
-void FieldInput::visit(std::string_view name, MutableValue value, const Rule& rule) {
+void RequestFieldReader::visit(std::string_view name, MutableValueRef value, const Rule& rule) {
   if (value.type->kind == ValueKind::kStruct) {
     // A request is flat: the fields of a nested struct are read among those of the outer one.
     value.type->fields(value.address, *this);
@@ -55,7 +55,7 @@ void FieldInput::visit(std::string_view name, MutableValue value, const Rule& ru
     value.as<Duration>() = Duration::millis(static_cast<int64_t>(rule.preset));
   }
   const bool is_optional = value.type->kind == ValueKind::kOptional;
-  const MutableType& type = is_optional ? *value.type->item : *value.type;
+  const MutableTypeInfo& type = is_optional ? *value.type->item : *value.type;
   const Field field = {name, rule, must_be_given(value, rule), is_optional, type.names};
   switch (type.kind) {
     case ValueKind::kText:
@@ -78,12 +78,13 @@ void FieldInput::visit(std::string_view name, MutableValue value, const Rule& ru
   }
 }
 
-void FieldInput::read_text(const Field& field, MutableValue value, const MutableType& type) {
+void RequestFieldReader::read_text(const Field& field, MutableValueRef value,
+                                   const MutableTypeInfo& type) {
   const std::optional<std::string_view> text = source_.text(field);
   if (!text.has_value()) {
     return;
   }
-  const MutableValue target = target_of(value);
+  const MutableValueRef target = target_of(value);
   if (type.kind == ValueKind::kText) {
     target.as<std::string_view>() = *text;
   } else if (type.kind == ValueKind::kWord) {
@@ -93,12 +94,12 @@ void FieldInput::read_text(const Field& field, MutableValue value, const Mutable
   }
 }
 
-void FieldInput::read_number(const Field& field, MutableValue value) {
+void RequestFieldReader::read_number(const Field& field, MutableValueRef value) {
   const std::optional<uint64_t> number = source_.number(field);
   if (!number.has_value()) {
     return;
   }
-  const MutableValue target = target_of(value);
+  const MutableValueRef target = target_of(value);
   target.set_number(*number);
   // Detect a number that overflows the field's type. The later validation in check() cannot,
   // because it sees only the truncated value.
@@ -111,7 +112,8 @@ void FieldInput::read_number(const Field& field, MutableValue value) {
   }
 }
 
-void FieldInput::read_list(const Field& field, MutableValue value, const MutableType& type) {
+void RequestFieldReader::read_list(const Field& field, MutableValueRef value,
+                                   const MutableTypeInfo& type) {
   if (type.kind == ValueKind::kPairs) {
     source_.pairs(field, [value, &type](std::string_view name, std::string_view text) {
       type.add_pair(target_of(value).address, name, text);
@@ -123,7 +125,7 @@ void FieldInput::read_list(const Field& field, MutableValue value, const Mutable
   }
 }
 
-std::optional<size_t> FieldInput::choose(const Field& field, std::string_view word) {
+std::optional<size_t> RequestFieldReader::choose(const Field& field, std::string_view word) {
   for (size_t at = 0; at < field.choices.size(); ++at) {
     if (is_same_word(word, field.choices[at])) {
       return at;
@@ -143,11 +145,11 @@ std::optional<size_t> FieldInput::choose(const Field& field, std::string_view wo
 namespace {
 
 // The visitor that writes the fields of a command's result to a client's response (FieldSink).
-class FieldOutput final : public ConstVisitor {
+class ResponseFieldWriter final : public ConstVisitor {
  public:
-  explicit FieldOutput(FieldSink& sink) : sink_(sink) {}
+  explicit ResponseFieldWriter(FieldSink& sink) : sink_(sink) {}
 
-  void visit(std::string_view name, ConstValue value, const Rule& rule) override {
+  void visit(std::string_view name, ConstValueRef value, const Rule& rule) override {
     if (name.empty() && value.type->kind == ValueKind::kStruct) {
       value.type->fields(value.address, *this);
     } else if (!rule.internal && !(rule.omit_default && sink_.omits() && value.is_default())) {
@@ -155,32 +157,32 @@ class FieldOutput final : public ConstVisitor {
     }
   }
 
-  void write(const Field& field, ConstValue value);
+  void write(const Field& field, ConstValueRef value);
 
  private:
-  void write_struct(const Field& field, ConstValue value);
-  void write_list(const Field& field, ConstValue list);
-  void write_pairs(const Field& field, ConstItems pairs);
+  void write_struct(const Field& field, ConstValueRef value);
+  void write_list(const Field& field, ConstValueRef list);
+  void write_pairs(const Field& field, ConstValueSpan pairs);
 
   FieldSink& sink_;
 };
 
 // A visitor that writes each value as a list item. A struct is written as an object of its own,
-// whereas FieldOutput would flatten an unnamed struct into its parent.
-class ItemOutput final : public ConstVisitor {
+// whereas ResponseFieldWriter would flatten an unnamed struct into its parent.
+class ListItemWriter final : public ConstVisitor {
  public:
-  explicit ItemOutput(FieldOutput& output) : output_(output) {}
+  explicit ListItemWriter(ResponseFieldWriter& output) : output_(output) {}
 
-  void visit(std::string_view, ConstValue item, const Rule& rule) override {
+  void visit(std::string_view, ConstValueRef item, const Rule& rule) override {
     output_.write({.name = "", .rule = rule}, item);
   }
 
  private:
-  FieldOutput& output_;
+  ResponseFieldWriter& output_;
 };
 
-void FieldOutput::write(const Field& field, ConstValue value) {
-  const ConstType& type = *value.type;
+void ResponseFieldWriter::write(const Field& field, ConstValueRef value) {
+  const ConstTypeInfo& type = *value.type;
   switch (type.kind) {
     case ValueKind::kText: return sink_.text(field, value.as<std::string_view>());
     case ValueKind::kFlag: return sink_.flag(field, value.as<bool>());
@@ -194,7 +196,7 @@ void FieldOutput::write(const Field& field, ConstValue value) {
     case ValueKind::kList: return write_list(field, value);
     case ValueKind::kPairs: return write_pairs(field, type.items(value.address));
     case ValueKind::kOptional:
-      if (const ConstItems content = type.items(value.address); content.size != 0) {
+      if (const ConstValueSpan content = type.items(value.address); content.size != 0) {
         write(field, content.first);
       }
       return;
@@ -203,7 +205,7 @@ void FieldOutput::write(const Field& field, ConstValue value) {
   }
 }
 
-void FieldOutput::write_struct(const Field& field, ConstValue value) {
+void ResponseFieldWriter::write_struct(const Field& field, ConstValueRef value) {
   if (value.type->is_null != nullptr && value.type->is_null(value.address)) {
     sink_.null(field);
     return;
@@ -213,11 +215,11 @@ void FieldOutput::write_struct(const Field& field, ConstValue value) {
   sink_.end_object();
 }
 
-void FieldOutput::write_list(const Field& field, ConstValue list) {
-  const ConstItems items = list.type->items(list.address);
+void ResponseFieldWriter::write_list(const Field& field, ConstValueRef list) {
+  const ConstValueSpan items = list.type->items(list.address);
   const Rule& rule = item_rule_of(field.rule);
   const bool needs_example = items.size == 0 && sink_.is_example();
-  ItemOutput output(*this);
+  ListItemWriter output(*this);
   sink_.begin_list(field, needs_example ? 1 : items.size);
   for (size_t at = 0; at < items.size; ++at) {
     output.visit({}, items[at], rule);
@@ -228,7 +230,7 @@ void FieldOutput::write_list(const Field& field, ConstValue list) {
   sink_.end_list();
 }
 
-void FieldOutput::write_pairs(const Field& field, ConstItems pairs) {
+void ResponseFieldWriter::write_pairs(const Field& field, ConstValueSpan pairs) {
   sink_.begin_pairs(field, pairs.size);
   for (size_t at = 0; at < pairs.size; ++at) {
     const auto [name, text] = pairs.first.type->pair(pairs[at].address);
@@ -239,8 +241,8 @@ void FieldOutput::write_pairs(const Field& field, ConstItems pairs) {
 
 }  // namespace
 
-void Printable::print(FieldSink& sink) const {
-  FieldOutput output(sink);
+void AnyAnswerRef::print(FieldSink& sink) const {
+  ResponseFieldWriter output(sink);
   fields_(answer_, output);
 }
 

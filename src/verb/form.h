@@ -3,8 +3,8 @@
 // implements FieldSource and FieldSink once for all services, and a service only declares its
 // fields, so neither depends on the other.
 //
-//   request  --> FieldSource --> FieldInput --> the fields of a verb
-//   response <-- FieldSink   <-- Printable  <-- the fields of an answer
+//   request  --> FieldSource --> RequestFieldReader --> the fields of a verb
+//   response <-- FieldSink   <-- AnyAnswerRef       <-- the fields of an answer
 //
 // The implementations are JSON and query strings (http), the arguments and replies of Redis
 // commands (resp/protocol), and the schema recorder (schema.h), a source that only notes which
@@ -115,29 +115,29 @@ class NullFieldSink : public FieldSink {
   [[nodiscard]] bool omits() const override { return false; }
 };
 
-// FieldInput: fills the fields of a request struct from client input, such as a JSON body. It
+// Fills the fields of a request struct from client input, such as a JSON body. It
 // reports errors to the source, so call FieldSource::finish() afterwards. REQUIRES: the struct's
 // list fields are empty.
-class FieldInput final : public MutableVisitor {
+class RequestFieldReader final : public MutableVisitor {
  public:
-  explicit FieldInput(FieldSource& source) : source_(source) {}
+  explicit RequestFieldReader(FieldSource& source) : source_(source) {}
 
-  void visit(std::string_view name, MutableValue value, const Rule& rule) override;
+  void visit(std::string_view name, MutableValueRef value, const Rule& rule) override;
 
  private:
-  void read_text(const Field& field, MutableValue value, const MutableType& type);
-  void read_number(const Field& field, MutableValue value);
-  void read_list(const Field& field, MutableValue value, const MutableType& type);
+  void read_text(const Field& field, MutableValueRef value, const MutableTypeInfo& type);
+  void read_number(const Field& field, MutableValueRef value);
+  void read_list(const Field& field, MutableValueRef value, const MutableTypeInfo& type);
   [[nodiscard]] std::optional<size_t> choose(const Field& field, std::string_view word);
 
   FieldSource& source_;
 };
 
-// Printable: a reference to an answer of any type. The answer must outlive it.
-class Printable {
+// A reference to an answer of any type. The answer must outlive it.
+class AnyAnswerRef {
  public:
   template <class Answer>
-  explicit Printable(const Answer& answer) : answer_(&answer) {
+  explicit AnyAnswerRef(const Answer& answer) : answer_(&answer) {
     if constexpr (requires { answer.shown(); }) {
       fields_ = visit_shown<Answer>;
     } else {

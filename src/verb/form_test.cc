@@ -101,7 +101,7 @@ class MapSource final : public FieldSource {
 Result<Order> read_order(MapSource::Values values) {
   MapSource source(std::move(values));
   Order order;
-  FieldInput input(source);
+  RequestFieldReader input(source);
   Order::fields(order, input);
   RETURN_IF_ERROR(source.finish());
   return order;
@@ -130,7 +130,7 @@ class TextSink final : public NullFieldSink {
 
 std::string printed(const Order& order, bool is_example = false) {
   TextSink sink(is_example);
-  Printable(order).print(sink);
+  AnyAnswerRef(order).print(sink);
   return sink.written;
 }
 

@@ -33,7 +33,7 @@ inline Duration duration_of(const testing::Line& line, std::string_view option,
 }
 
 template <class State>
-class MachineScript : public testing::Script, public HeartbeatView {
+class MachineScript : public testing::TranscriptInterpreter, public HeartbeatView {
  public:
   std::string run(const testing::Line& line) final {
     if (line.verb == "advance") {
@@ -74,7 +74,7 @@ class MachineScript : public testing::Script, public HeartbeatView {
   std::string run_due() {
     uint64_t count = 0;
     while (machine_->next_due() <= now_) {
-      const ExpiryStep step = machine_->due_step(now_, *this);
+      const ExpiryDecision step = machine_->due_step(now_, *this);
       if (step.command.empty()) {
         return std::to_string(count) + " due, the others were heard";
       }

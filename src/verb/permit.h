@@ -22,24 +22,24 @@ namespace quorate::verb {
 // Rule::resource). Use the same `Visit` type for all requests, so that this template is not
 // instantiated again for each one.
 template <class Visit>
-class ResourcesOf {
+class ResourceVisitor {
  public:
-  explicit ResourcesOf(Visit& visit) : visit_(visit) {}
+  explicit ResourceVisitor(Visit& visit) : visit_(visit) {}
 
   [[nodiscard]] uint64_t scope() const { return scope_; }
 
   template <class T>
   void operator()(std::string_view name, const T& value, const Rule& rule = kAnyValue) {
     if constexpr (std::same_as<T, std::string_view>) {
-      if (rule.resource == Resource::kName) {
+      if (rule.resource == ResourceRole::kName) {
         visit_(scope_, value);
       }
     } else if constexpr (kIsId<T>) {
-      if (rule.resource == Resource::kScope) {
+      if (rule.resource == ResourceRole::kScope) {
         scope_ = value.value();
       }
     } else if constexpr (kIsList<T>) {
-      if (rule.resource == Resource::kName) {
+      if (rule.resource == ResourceRole::kName) {
         for (const auto& item : value) {
           descend(item, item_rule_of(rule));
         }
@@ -65,7 +65,7 @@ class ResourcesOf {
   uint64_t scope_ = Caller::kDefaultScope;
 };
 
-struct FirstResource {
+struct FirstResourceFinder {
   void operator()(uint64_t, std::string_view resource) {
     if (!is_found) {
       name = resource;
@@ -81,8 +81,8 @@ struct FirstResource {
 // an empty string if there is none.
 template <class V>
 [[nodiscard]] std::string_view name_of(const V& verb) {
-  FirstResource first;
-  ResourcesOf io(first);
+  FirstResourceFinder first;
+  ResourceVisitor io(first);
   V::fields(verb, io);
   return first.name;
 }
@@ -90,8 +90,8 @@ template <class V>
 // Returns the id of the scope, such as a lock domain, that contains the objects named in a request.
 template <class V>
 [[nodiscard]] uint64_t scope_of(const V& verb) {
-  FirstResource first;
-  ResourcesOf io(first);
+  FirstResourceFinder first;
+  ResourceVisitor io(first);
   V::fields(verb, io);
   return io.scope();
 }
@@ -105,7 +105,7 @@ template <class V>
 struct HasResource {
   template <class T>
   constexpr void operator()(std::string_view, const T&, const Rule& rule = kAnyValue) {
-    found = found || rule.resource == Resource::kName;
+    found = found || rule.resource == ResourceRole::kName;
   }
   // Also searches a nested struct that is declared with an empty name, as in io("", self.who). Its
   // fields count as fields of the request.
@@ -125,7 +125,7 @@ consteval bool has_resource() {
 }
 
 template <class Sink>
-struct RequireRights {
+struct RequiredRightsVisitor {
   void operator()(uint64_t scope, std::string_view name) const {
     needs.name(rights, StrongInteger<struct ScopeTag, uint64_t>(scope), name);
   }
@@ -150,8 +150,8 @@ void state_needs(const V& verb, Sink& needs) {
     } else {
       static_assert(V::kVerb.rights != 0, "kVerb must name the rights that the verb needs");
     }
-    RequireRights<Sink> visit = {needs, wanted};
-    ResourcesOf io(visit);
+    RequiredRightsVisitor<Sink> visit = {needs, wanted};
+    ResourceVisitor io(visit);
     V::fields(verb, io);
   }
 }

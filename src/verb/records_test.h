@@ -29,7 +29,7 @@ class SetFields {
  private:
   template <class T>
   void set(T& value) {
-    count_ += FieldsValue<T> ? 0 : 1;
+    count_ += StructWithFields<T> ? 0 : 1;
     if constexpr (std::same_as<T, std::string_view> || std::same_as<T, std::string>) {
       value = std::string_view("abcdefghijklmnopqrstuvwxyz").substr(count_ % 26, 1);
     } else if constexpr (std::same_as<T, bool>) {

@@ -49,7 +49,7 @@
 
 namespace quorate::verb {
 
-enum class Resource : uint8_t {
+enum class ResourceRole : uint8_t {
   kNone,
   // The field holds the name of an object, such as a queue, or a name prefix. The caller needs
   // Verb::rights on that name. If the field is a list, the caller needs these rights on every name
@@ -91,7 +91,7 @@ struct Rule {
   bool counter = false;        // the metric is a counter, not a gauge
   bool omit_default = false;   // omit the field from a response if it has its default value
   bool internal = false;       // encoded, but neither read from clients nor shown to them
-  Resource resource = Resource::kNone;
+  ResourceRole resource = ResourceRole::kNone;
   const Rule* each = nullptr;  // for a list, the rule that each item must satisfy
 };
 inline constexpr Rule kAnyValue = {};
@@ -117,7 +117,7 @@ struct Verb {
   // An alternative to `reply`: the name of a list field in the answer. The Redis reply is then a
   // cursor and that list, like the reply of SCAN.
   std::string_view page = {};
-  std::string_view said = {};  // what the command line prints, such as "removed {count}"
+  std::string_view cli_text = {};  // what the command line prints, such as "removed {count}"
   // The name of the answer's field that lists the items that could not be processed. The
   // command-line tool reports a failure if that list is not empty.
   std::string_view undone = {};
@@ -185,7 +185,7 @@ concept NumberValue = std::unsigned_integral<T> && !std::same_as<T, bool>;
 
 // A struct that clients write as one string, such as the receipt "1-17-42".
 template <class T>
-concept WordValue = requires(const T& value, std::string_view text) {
+concept StringEncodedValue = requires(const T& value, std::string_view text) {
   { text_of(value) } -> std::convertible_to<std::string>;
   { T::parse(text) } -> std::same_as<Result<T>>;
 };
@@ -193,14 +193,14 @@ concept WordValue = requires(const T& value, std::string_view text) {
 // A struct with a name and a value. Clients see a list of such structs as a map, such as {"type":
 // "image"}.
 template <class T>
-concept PairValue = !WordValue<T> && requires(const T& value) {
+concept NameValuePair = !StringEncodedValue<T> && requires(const T& value) {
   { value.name } -> std::convertible_to<std::string_view>;
   { value.value } -> std::convertible_to<std::string_view>;
 };
 
 // A struct with declared fields.
 template <class T>
-concept FieldsValue = std::is_class_v<T> && requires(T& value, int& io) {
+concept StructWithFields = std::is_class_v<T> && requires(T& value, int& io) {
   T::fields(value, io);
 };
 

@@ -66,7 +66,7 @@ std::vector<FieldInfo> fields_of(const VerbInfo& verb) {
 
 const FieldInfo* resource_of(const std::vector<FieldInfo>& fields) {
   for (const FieldInfo& field : fields) {
-    if (field.rule->resource == Resource::kName && field.is_required) {
+    if (field.rule->resource == ResourceRole::kName && field.is_required) {
       return &field;
     }
   }

@@ -33,12 +33,12 @@ template <class T>
 [[nodiscard]] std::vector<FieldInfo> fields_of_struct() {
   return fields_asked_by([](FieldSource& source) {
     T value;
-    FieldInput input(source);
+    RequestFieldReader input(source);
     T::fields(value, input);
   });
 }
-// Returns the first required field that holds an object's name (Resource::kName), such as a queue
-// name. Returns null if there is none.
+// Returns the first required field that holds an object's name (ResourceRole::kName), such as a
+// queue name. Returns null if there is none.
 [[nodiscard]] const FieldInfo* resource_of(const std::vector<FieldInfo>& fields);
 
 // Returns true if the verb is available as a Redis command and on the command line. A verb that
@@ -61,7 +61,7 @@ struct HttpRoute {
   // Returns true if the field is passed in the query string. A field that names the scope, such as
   // a lock domain, is passed there even if the request has a body.
   [[nodiscard]] bool asks(const FieldInfo& field) const {
-    return !names(field.name) && (!has_body() || field.rule->resource == Resource::kScope);
+    return !names(field.name) && (!has_body() || field.rule->resource == ResourceRole::kScope);
   }
 };
 [[nodiscard]] HttpRoute http_route_of(const ServiceName& service, const VerbInfo& verb);

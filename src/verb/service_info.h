@@ -23,9 +23,9 @@
 
 namespace quorate::verb {
 
-// LiveView: the summary of a state machine that the web console displays. It contains object
+// The summary of a state machine that the web console displays. It contains object
 // counts, and a number that changes when there is a new incident, such as a failed job.
-struct LiveView {
+struct ConsoleSummary {
   // Named counts. The console adds them up over all groups.
   std::vector<std::pair<std::string_view, uint64_t>> counts = {};
   uint64_t incidents = 0;  // changes whenever the list of incidents does
@@ -42,7 +42,7 @@ struct IncidentCount {
 // Message templates for reporting incidents in the web console: `one` for a single new incident,
 // and `many` for several. "{count}" stands for the number of new incidents, and "{name}" for the
 // affected queue or job.
-struct IncidentText {
+struct IncidentTemplates {
   std::string_view kind = {};  // a machine-readable name
   bool is_failure = false;     // an operator must act
   std::string_view one = {};
@@ -60,8 +60,8 @@ namespace quorate::verb {
 
 // The state machines of one service in all groups that this node leads.
 struct LedMachines {
-  std::vector<LocalRead> machines = {};
-  LocalRead catalogue = {};  // the local replica of the meta group, if there is one
+  std::vector<LocalReadView> machines = {};
+  LocalReadView catalogue = {};  // the local replica of the meta group, if there is one
 };
 
 struct ServiceInfo {
@@ -90,16 +90,16 @@ struct ServiceInfo {
   void (*report_objects)(const LedMachines& led, Metrics& metrics) = [](const LedMachines&,
                                                                         Metrics&) {};
   // Returns the counts that the web console shows for one state machine.
-  LiveView (*live)(const AnyMachine& machine, Stamp now) = [](const AnyMachine&, Stamp) {
-    return LiveView();
+  ConsoleSummary (*live)(const AnyMachine& machine, Stamp now) = [](const AnyMachine&, Stamp) {
+    return ConsoleSummary();
   };
   // Returns the console's counts for a service that keeps its data in each node's memory instead of
   // in Raft groups, such as the cache.
-  LiveView (*live_in_memory)(const coherence::CacheFront& memory) = nullptr;
+  ConsoleSummary (*live_in_memory)(const coherence::CacheFront& memory) = nullptr;
   // Lists the incidents in a state machine, such as failed jobs. This is expensive.
   std::vector<IncidentCount> (*incidents)(const AnyMachine& machine, Stamp now) =
       [](const AnyMachine&, Stamp) { return std::vector<IncidentCount>(); };
-  IncidentText incident_text = {};
+  IncidentTemplates incident_text = {};
 };
 
 // These templates fill in the parts of a ServiceInfo that follow from a state machine and its
@@ -146,7 +146,7 @@ template <class M>
   info.make = make_machine<M>;
   info.report = [](const AnyMachine& machine, Stamp now, FieldSink& sink) {
     const typename M::Stats::Answer stats = stats_of<M>(machine, now);
-    Printable(stats).print(sink);
+    AnyAnswerRef(stats).print(sink);
   };
   return info;
 }

@@ -321,15 +321,15 @@ void Waiters::on_applied(GroupId id) {
   }
 }
 
-LocalRead Waiters::replica_of(GroupId id) {
-  const LocalRead here =
+LocalReadView Waiters::replica_of(GroupId id) {
+  const LocalReadView here =
       proposer_.read_here(id, service_, {.consistency = Consistency::kEventual, .bound = {}});
   groups_[id].is_remote = here.machine == nullptr;
   return here;
 }
 
 void Waiters::poll_subject(GroupId id, const std::string& subject) {
-  const LocalRead here = replica_of(id);
+  const LocalReadView here = replica_of(id);
   const auto line = groups_[id].lines.find(subject);
   if (here.machine == nullptr) {
     ask_soon(groups_[id]);
@@ -361,7 +361,7 @@ void Waiters::poll_group(GroupId id) {
   if (found == groups_.end() || found->second.lines.empty()) {
     return;
   }
-  const LocalRead here = replica_of(id);
+  const LocalReadView here = replica_of(id);
   if (here.machine == nullptr) {
     return;
   }

@@ -90,7 +90,7 @@ class Waiters final : public Polled, private AppliedListener {
   // for the first time.
   [[nodiscard]] size_t waiting() const { return ends_.size() - more_ends_; }
   // Becomes false when this object is destroyed. Responses may arrive after that.
-  [[nodiscard]] ObjectLifetime::Observer alive() const { return lifetime_.observe(); }
+  [[nodiscard]] ObjectLifetime::AliveToken alive() const { return lifetime_.observe(); }
 
  private:
   // The waits of a client that can be served by any of several groups (add_any()), in the order in
@@ -153,7 +153,7 @@ class Waiters final : public Polled, private AppliedListener {
   void poll_group(GroupId group);
   [[nodiscard]] static std::vector<std::string> next_subjects(Group& group, size_t max);
   // The `machine` of the result is null if this node has no replica of the group.
-  [[nodiscard]] LocalRead replica_of(GroupId group);
+  [[nodiscard]] LocalReadView replica_of(GroupId group);
   void serve(GroupId group, const std::string& subject, uint64_t ready, Index index);
   void ask_soon(Group& group);
   [[nodiscard]] static Instant next_question(const Group& group);

@@ -231,7 +231,7 @@ void WatchLoop::take_turn(Watch& watch, size_t place) {
   if (watch.phase_ == Watch::Phase::kOver) {
     return stop(watch.id_);
   }
-  const LocalRead& here = replica_of(watch.places_[place].group);
+  const LocalReadView& here = replica_of(watch.places_[place].group);
   if (!watch.has_changes(place, here) || !may_send(watch)) {
     return;
   }
@@ -261,7 +261,7 @@ bool WatchLoop::may_send(Watch& watch) {
 
 void WatchLoop::charge(size_t bytes) { bytes_left_ -= std::min(bytes_left_, bytes); }
 
-const LocalRead& WatchLoop::replica_of(GroupId group) {
+const LocalReadView& WatchLoop::replica_of(GroupId group) {
   const auto [found, is_new] = replicas_.try_emplace(group);
   if (is_new) {
     found->second = proposer_.read_here(group, service_, {Consistency::kEventual, {}});

@@ -75,10 +75,10 @@ class Watch : public std::enable_shared_from_this<Watch> {
   [[nodiscard]] virtual Status permit(const Caller* caller) const = 0;
   // Returns true if the group may have changes that the client has not received. `here.machine` is
   // null if this node cannot read a replica of the group.
-  [[nodiscard]] virtual bool has_changes(size_t place, const LocalRead& here) const = 0;
+  [[nodiscard]] virtual bool has_changes(size_t place, const LocalReadView& here) const = 0;
   // Sends some of the group's changes to the client, or asks the leader for them. Returns the time
   // for the next call, or Instant::never() to wait for an event such as a new log entry.
-  [[nodiscard]] virtual Instant advance(size_t place, const LocalRead& here, Instant now) = 0;
+  [[nodiscard]] virtual Instant advance(size_t place, const LocalReadView& here, Instant now) = 0;
 
  protected:
   // For a group without a local replica: returns true if the group may have changed since the last
@@ -150,7 +150,7 @@ class WatchLoop final : public Polled, private AppliedListener {
   void resume_at(Watch& watch, size_t place, Instant when);
   void take_turn(Watch& watch, size_t place);
   void await_room(Watch& watch, size_t place);
-  [[nodiscard]] const LocalRead& replica_of(GroupId group);
+  [[nodiscard]] const LocalReadView& replica_of(GroupId group);
   void wake();
 
   Proposer& proposer_;
@@ -162,7 +162,7 @@ class WatchLoop final : public Polled, private AppliedListener {
   std::set<GroupId> changed_;  // the groups that have applied entries since the last poll
   std::deque<WatchGroupKey> ready_;
   std::multimap<Instant, WatchGroupKey> planned_;
-  std::map<GroupId, LocalRead> replicas_;  // cached during one poll
+  std::map<GroupId, LocalReadView> replicas_;  // cached during one poll
   // The most recently assigned watch id. It is zero until the first watch, at which this object
   // starts to listen for applied log entries.
   uint64_t last_id_ = 0;

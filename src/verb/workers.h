@@ -3,9 +3,9 @@
 // pool. All state of a pool is in one group.
 //
 // A worker has a lease, which its heartbeats renew. Heartbeats are not logged; only the leader has
-// them, in memory (leases.h). So when leases are due, the leader proposes an expiry command that
-// lists the workers from which it has received heartbeats. Every replica renews those, and removes
-// all other workers whose leases have expired.
+// them, in memory (lease_heartbeats.h). So when leases are due, the leader proposes an expiry
+// command that lists the workers from which it has received heartbeats. Every replica renews those,
+// and removes all other workers whose leases have expired.
 #pragma once
 
 #include <algorithm>
@@ -34,7 +34,7 @@ inline constexpr Rule kWorkPool = {.min = 1,
                                    .max = limits::kNameBytesMax,
                                    .text = "Name of the worker's pool. Default: 'default'.",
                                    .example = R"("default")",
-                                   .resource = Resource::kName};
+                                   .resource = ResourceRole::kName};
 
 // A worker from which the leader has received a heartbeat, and the time since that heartbeat.
 struct LiveWorker {
@@ -90,9 +90,9 @@ class RenewedLeases {
 //
 // `lease_of(item)` returns the lease duration, or nothing if the item is not a worker's deadline.
 template <class Command, class RunDue, class LeaseOf>
-[[nodiscard]] ExpiryStep step_beside_workers(const DeadlineQueue& due, RunDue command,
-                                             ServiceId service, const HeartbeatView& heard,
-                                             LeaseOf lease_of) {
+[[nodiscard]] ExpiryDecision step_beside_workers(const DeadlineQueue& due, RunDue command,
+                                                 ServiceId service, const HeartbeatView& heard,
+                                                 LeaseOf lease_of) {
   const Stamp now = command.through;
   Duration pause = Duration::seconds(3'600);
   bool is_due = false;

@@ -12,7 +12,7 @@ namespace quorate::wal {
 namespace {
 
 const std::string kFirst = "wal/segment-0000000001";
-const State kVoted = {Term(7), NodeId(3), Index(2)};
+const StoredHardState kVoted = {Term(7), NodeId(3), Index(2)};
 
 // A log with three flushes of two groups, and a mark that shows that the last flush is durable.
 struct Written : LogFixture {

@@ -14,9 +14,9 @@ namespace {
 constexpr size_t kPayloadShownBytes = 32;
 
 // Adapts a read-only std::ifstream to env::File, which the format readers need.
-class PlainFile final : public env::File {
+class IfstreamFile final : public env::File {
  public:
-  explicit PlainFile(const std::string& path) : in_(path, std::ios::binary) {}
+  explicit IfstreamFile(const std::string& path) : in_(path, std::ios::binary) {}
   [[nodiscard]] bool good() const { return in_.good(); }
 
   // A short read leaves the stream in a failed state, so each call clears that first.
@@ -96,12 +96,12 @@ class DumpRecord {
   std::string out_;
 };
 
-class SegmentDump {
+class SegmentDumper {
  public:
-  SegmentDump(const SegmentBytes& segment, const DumpOptions& options)
+  SegmentDumper(const SegmentContents& segment, const DumpOptions& options)
       : segment_(segment), options_(options) {}
 
-  Dump run() {
+  DumpResult run() {
     DumpRecord head = row(0, "segment");
     head.number("number", segment_.number).number("bytes", segment_.bytes.size());
     if (segment_.unreadable_bytes > 0) {
@@ -159,7 +159,7 @@ class SegmentDump {
       damaged(out, "its last header");
     }
     dump_.text += out.end();
-    BatchScan scan(segment_, found);
+    BatchItemIterator scan(segment_, found);
     DirectoryItem item;
     while (scan.next(item)) {
       if (!options_.group || *options_.group == item.group) {
@@ -173,7 +173,7 @@ class SegmentDump {
     }
   }
 
-  void one_item(const DirectoryItem& item, const BatchScan& scan) {
+  void one_item(const DirectoryItem& item, const BatchItemIterator& scan) {
     DumpRecord out = row(2, name_of(item.kind));
     out.number("group", item.group.value());
     if (item.suspect) {
@@ -200,8 +200,8 @@ class SegmentDump {
     }
   }
 
-  void entry(const DirectoryItem& item, size_t i, const BatchScan& scan) {
-    const ItemRecord& record = item.records[i];
+  void entry(const DirectoryItem& item, size_t i, const BatchItemIterator& scan) {
+    const EntryDescriptor& record = item.records[i];
     DumpRecord out = row(3, "entry");
     out.number("index", (item.first + i).value())
         .number("term", record.term.value())
@@ -217,14 +217,14 @@ class SegmentDump {
     dump_.text += out.end();
   }
 
-  const SegmentBytes& segment_;
+  const SegmentContents& segment_;
   const DumpOptions& options_;
-  Dump dump_;
+  DumpResult dump_;
 };
 
-Result<Dump> dump_file(const std::filesystem::path& path, const DumpOptions& options) {
+Result<DumpResult> dump_file(const std::filesystem::path& path, const DumpOptions& options) {
   const std::string name = path.filename().string();
-  PlainFile file(path.string());
+  IfstreamFile file(path.string());
   if (!file.good()) {
     return Status{Code::kNotFound, path.string() + " cannot be opened"};
   }
@@ -236,17 +236,17 @@ Result<Dump> dump_file(const std::filesystem::path& path, const DumpOptions& opt
   if (name.starts_with("snapshot-")) {
     return dump_snapshot(name, file, options);
   }
-  return Dump{DumpRecord(options.json, 0, "file").word("name", name).end(), 0};
+  return DumpResult{DumpRecord(options.json, 0, "file").word("name", name).end(), 0};
 }
 
 }  // namespace
 
-Dump dump_segment(const SegmentBytes& segment, const DumpOptions& options) {
-  return SegmentDump(segment, options).run();
+DumpResult dump_segment(const SegmentContents& segment, const DumpOptions& options) {
+  return SegmentDumper(segment, options).run();
 }
 
-Dump dump_snapshot(const std::string& name, env::File& file, const DumpOptions& options) {
-  Dump dump;
+DumpResult dump_snapshot(const std::string& name, env::File& file, const DumpOptions& options) {
+  DumpResult dump;
   DumpRecord out(options.json, 0, "snapshot");
   out.word("name", name);
   // If the header is damaged, the group is unknown, so the file is shown even if options.group asks
@@ -275,7 +275,7 @@ Dump dump_snapshot(const std::string& name, env::File& file, const DumpOptions& 
   return dump;
 }
 
-Result<Dump> dump_path(const std::string& path, const DumpOptions& options) {
+Result<DumpResult> dump_path(const std::string& path, const DumpOptions& options) {
   std::error_code error;
   if (!std::filesystem::is_directory(path, error)) {
     return dump_file(path, options);
@@ -285,7 +285,7 @@ Result<Dump> dump_path(const std::string& path, const DumpOptions& options) {
     files.push_back(entry.path());
   }
   std::sort(files.begin(), files.end());
-  Dump all;
+  DumpResult all;
   for (const auto& file : files) {
     const auto one = dump_file(file, options);
     RETURN_IF_ERROR(one);

@@ -21,17 +21,17 @@ struct DumpOptions {
   std::optional<GroupId> group;  // items of this group only
 };
 
-struct Dump {
+struct DumpResult {
   std::string text;
   size_t damages = 0;
 };
 
 // Describes the batches of one segment file.
-[[nodiscard]] Dump dump_segment(const SegmentBytes& segment, const DumpOptions& options);
+[[nodiscard]] DumpResult dump_segment(const SegmentContents& segment, const DumpOptions& options);
 // Verifies and describes one snapshot file.
-[[nodiscard]] Dump dump_snapshot(const std::string& name, env::File& file,
-                                 const DumpOptions& options);
+[[nodiscard]] DumpResult dump_snapshot(const std::string& name, env::File& file,
+                                       const DumpOptions& options);
 // Describes the file at `path`. For a directory, describes all its files in order of name.
-[[nodiscard]] Result<Dump> dump_path(const std::string& path, const DumpOptions& options);
+[[nodiscard]] Result<DumpResult> dump_path(const std::string& path, const DumpOptions& options);
 
 }  // namespace quorate::wal

@@ -53,7 +53,7 @@ TEST(wal_dump, shows_one_group_alone) {
 }
 
 TEST(wal_dump, reports_the_damage_wherever_a_bit_flips) {
-  SegmentBytes segment;
+  SegmentContents segment;
   segment.number = 1;
   segment.bytes = read_file(kGolden + "/" + segment_name(1));
   uint64_t end = 0;
@@ -63,16 +63,16 @@ TEST(wal_dump, reports_the_damage_wherever_a_bit_flips) {
   segment.bytes.resize(end);  // zeros follow
   ASSERT_FALSE(segment.bytes.empty());
   for (size_t byte = 0; byte < segment.bytes.size(); ++byte) {
-    SegmentBytes flipped = segment;
+    SegmentContents flipped = segment;
     flipped.bytes[byte] = static_cast<char>(flipped.bytes[byte] ^ 4);
-    const Dump dump = dump_segment(flipped, {});
+    const DumpResult dump = dump_segment(flipped, {});
     EXPECT_GT(dump.damages, 0u) << "byte " << byte;
     EXPECT_NE(dump.text.find("DAMAGED"), std::string::npos);
   }
 }
 
 TEST(wal_dump, arbitrary_bytes_are_handled_safely) {
-  SegmentBytes segment;
+  SegmentContents segment;
   segment.number = 1;
   const std::string golden = read_file(kGolden + "/" + segment_name(1));
   for (size_t cut = 0; cut < golden.size(); ++cut) {

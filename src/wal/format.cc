@@ -25,7 +25,7 @@ int64_t unzigzag(uint64_t value) {
 }
 
 // A buffer large enough for the fixed fields of an item, or for the fields of one record.
-using Fields = ShortWriter<128>;
+using Fields = FixedBufferWriter<128>;
 
 void write_records(const DirectoryItem& item, Fields& out, std::string& directory) {
   out.id(item.first);
@@ -34,7 +34,7 @@ void write_records(const DirectoryItem& item, Fields& out, std::string& director
   // The payloads of these records are contiguous, so only the first record's offset is stored.
   out.varint(item.records.empty() ? 0 : item.records.front().offset);
   int64_t at = 0;
-  for (const ItemRecord& record : item.records) {
+  for (const EntryDescriptor& record : item.records) {
     out.id(record.term);
     out.u8(record.kind);
     // Store the timestamp as the difference from the previous one. The subtraction is unsigned, so
@@ -61,7 +61,7 @@ void read_records(Reader& in, DirectoryItem& item) {
   }
   item.records.resize(count);
   item.count = count;
-  for (ItemRecord& record : item.records) {
+  for (EntryDescriptor& record : item.records) {
     record.term = in.id<Term>();
     record.kind = in.u8();
     at = static_cast<int64_t>(static_cast<uint64_t>(at) +
@@ -79,14 +79,14 @@ void read_records(Reader& in, DirectoryItem& item) {
   }
 }
 
-void write_state(const State& state, Fields& out) {
+void write_state(const StoredHardState& state, Fields& out) {
   out.id(state.term);
   out.id(state.vote);
   out.id(state.commit);
 }
 
-State read_state(Reader& in) {
-  State state;
+StoredHardState read_state(Reader& in) {
+  StoredHardState state;
   state.term = in.id<Term>();
   state.vote = in.id<NodeId>();
   state.commit = in.id<Index>();
@@ -125,14 +125,14 @@ void read_item_body(Reader& in, DirectoryItem& item) {
 
 }  // namespace
 
-std::string_view magic_of(HeaderSide side) {
-  return side == HeaderSide::kHead ? kHeadMagic : kTailMagic;
+std::string_view magic_of(HeaderCopy side) {
+  return side == HeaderCopy::kHead ? kHeadMagic : kTailMagic;
 }
 
 // The header starts with the magic number and a checksum of the remaining fields. Both are filled
 // in last.
-std::string encode_header(const BatchHeader& header, HeaderSide side) {
-  ShortWriter<kHeaderBytes> out;
+std::string encode_header(const BatchHeader& header, HeaderCopy side) {
+  FixedBufferWriter<kHeaderBytes> out;
   out.u64(0);
   out.u32(kFormatVersion);
   out.u32(header.segment);
@@ -153,7 +153,7 @@ std::string encode_header(const BatchHeader& header, HeaderSide side) {
   return bytes;
 }
 
-std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderSide side) {
+std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderCopy side) {
   if (bytes.size() < kHeaderBytes || bytes.substr(0, 4) != magic_of(side)) {
     return std::nullopt;
   }
@@ -247,7 +247,7 @@ size_t decode_item(std::string_view bytes, uint32_t seed, DirectoryItem& item) {
   if (!prefix.ok() || size > prefix.left() || crc != crc32c(bytes.substr(4, 2 + size), seed)) {
     return 0;
   }
-  std::vector<ItemRecord> records = std::move(item.records);  // reuse its capacity
+  std::vector<EntryDescriptor> records = std::move(item.records);  // reuse its capacity
   records.clear();
   item = DirectoryItem{};
   item.records = std::move(records);
@@ -289,27 +289,28 @@ std::string_view part(std::string_view bytes, uint64_t at, uint64_t size) {
   return bytes.substr(at, size);
 }
 
-bool matches(const std::optional<BatchHeader>& header, const SegmentBytes& segment, uint64_t log) {
+bool matches(const std::optional<BatchHeader>& header, const SegmentContents& segment,
+             uint64_t log) {
   return header.has_value() && header->segment == segment.number &&
          (log == 0 || header->log == log);
 }
 
-std::optional<FoundBatch> head_at(const SegmentBytes& segment, uint64_t log, uint64_t at) {
+std::optional<FoundBatch> head_at(const SegmentContents& segment, uint64_t log, uint64_t at) {
   const std::string_view bytes(segment.bytes);
-  const auto header = decode_header(part(bytes, at, kHeaderBytes), HeaderSide::kHead);
+  const auto header = decode_header(part(bytes, at, kHeaderBytes), HeaderCopy::kHead);
   if (!matches(header, segment, log)) {
     return std::nullopt;
   }
   FoundBatch found{*header, at, false, true};
   const auto tail =
-      decode_header(part(bytes, found.end() - kHeaderBytes, kHeaderBytes), HeaderSide::kTail);
+      decode_header(part(bytes, found.end() - kHeaderBytes, kHeaderBytes), HeaderCopy::kTail);
   found.tail_damaged = tail != header;
   return found;
 }
 
-std::optional<FoundBatch> tail_at(const SegmentBytes& segment, uint64_t log, uint64_t at,
+std::optional<FoundBatch> tail_at(const SegmentContents& segment, uint64_t log, uint64_t at,
                                   uint64_t from) {
-  const auto header = decode_header(part(segment.bytes, at, kHeaderBytes), HeaderSide::kTail);
+  const auto header = decode_header(part(segment.bytes, at, kHeaderBytes), HeaderCopy::kTail);
   if (!matches(header, segment, log) || header->total_bytes() > at + kHeaderBytes ||
       at + kHeaderBytes - header->total_bytes() < from) {
     return std::nullopt;
@@ -331,10 +332,10 @@ void read_by_sector(env::File& file, uint64_t offset, std::span<char> out, size_
 
 }  // namespace
 
-Result<SegmentBytes> load_segment(env::File& file, uint32_t number, std::string memory) {
+Result<SegmentContents> load_segment(env::File& file, uint32_t number, std::string memory) {
   const auto size = file.size();
   RETURN_IF_ERROR(size);
-  SegmentBytes segment;
+  SegmentContents segment;
   segment.number = number;
   segment.bytes = std::move(memory);
   segment.bytes.resize(*size);
@@ -349,9 +350,9 @@ Result<SegmentBytes> load_segment(env::File& file, uint32_t number, std::string 
   return segment;
 }
 
-std::optional<FoundBatch> next_batch(const SegmentBytes& segment, uint64_t log, uint64_t from) {
+std::optional<FoundBatch> next_batch(const SegmentContents& segment, uint64_t log, uint64_t from) {
   const std::string_view bytes(segment.bytes);
-  const std::string_view common = magic_of(HeaderSide::kHead).substr(0, 2);
+  const std::string_view common = magic_of(HeaderCopy::kHead).substr(0, 2);
   for (size_t at = from; at < bytes.size(); ++at) {
     at = bytes.find(common, at);
     if (at == std::string_view::npos) {
@@ -367,7 +368,7 @@ std::optional<FoundBatch> next_batch(const SegmentBytes& segment, uint64_t log, 
   return std::nullopt;
 }
 
-BatchScan::BatchScan(const SegmentBytes& segment, const FoundBatch& batch)
+BatchItemIterator::BatchItemIterator(const SegmentContents& segment, const FoundBatch& batch)
     : directory_bytes_(batch.header.directory_bytes),
       seed_(seed_of(batch.header.log, batch.header.number)) {
   const std::string_view bytes(segment.bytes);
@@ -377,7 +378,7 @@ BatchScan::BatchScan(const SegmentBytes& segment, const FoundBatch& batch)
   payloads_ = part(bytes, batch.at + header.payloads_at(), header.payload_bytes);
 }
 
-bool BatchScan::next(DirectoryItem& item) {
+bool BatchItemIterator::next(DirectoryItem& item) {
   item_at_ = next_at_;
   const size_t size = decode_item(copies_, next_at_, seed_, item);
   if (size == 0) {
@@ -389,11 +390,11 @@ bool BatchScan::next(DirectoryItem& item) {
   return true;
 }
 
-std::string_view BatchScan::payload(const ItemRecord& record) const {
+std::string_view BatchItemIterator::payload(const EntryDescriptor& record) const {
   return part(payloads_, record.offset, record.bytes);
 }
 
-bool BatchScan::payload_good(const ItemRecord& record) const {
+bool BatchItemIterator::payload_good(const EntryDescriptor& record) const {
   const std::string_view bytes = payload(record);
   return bytes.size() == record.bytes && crc32c(bytes) == record.crc;
 }

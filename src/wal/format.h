@@ -39,7 +39,7 @@ inline constexpr size_t kItemPrefixBytes = 6;
 inline constexpr size_t kItemFixedBytesMax = kItemPrefixBytes + 2 + 14 * 10;
 static_assert(kItemFixedBytesMax + kItemRecordsMax * kItemRecordBytesMax < 65'536);
 
-enum class HeaderSide : uint8_t { kHead, kTail };
+enum class HeaderCopy : uint8_t { kHead, kTail };
 
 struct BatchHeader {
   uint64_t log = 0;      // a random id that all batches of one log share
@@ -67,11 +67,11 @@ struct BatchHeader {
   bool operator==(const BatchHeader&) const = default;
 };
 
-[[nodiscard]] std::string encode_header(const BatchHeader& header, HeaderSide side);
+[[nodiscard]] std::string encode_header(const BatchHeader& header, HeaderCopy side);
 // Returns nothing if the magic, version or checksum is wrong, or the fields are inconsistent.
-[[nodiscard]] std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderSide side);
+[[nodiscard]] std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderCopy side);
 // Returns the first four bytes of a header, by which recovery finds headers in a damaged segment.
-[[nodiscard]] std::string_view magic_of(HeaderSide side);
+[[nodiscard]] std::string_view magic_of(HeaderCopy side);
 
 // These values are stored on disk. Add new ones at the end, and never change existing ones.
 enum class ItemKind : uint8_t {
@@ -84,14 +84,14 @@ enum class ItemKind : uint8_t {
 };
 [[nodiscard]] std::string_view name_of(ItemKind kind);
 
-struct ItemRecord {
+struct EntryDescriptor {
   Term term;
   uint8_t kind = 0;
   Stamp at;
   uint32_t bytes = 0;
   uint32_t crc = 0;
   uint32_t offset = 0;  // relative to the start of the batch's payloads
-  bool operator==(const ItemRecord&) const = default;
+  bool operator==(const EntryDescriptor&) const = default;
 };
 
 // One element of a batch's directory (its table of contents). It describes a change to one group's
@@ -104,15 +104,15 @@ struct DirectoryItem {
   // The distance to the batch with the group's previous item: 1 for the same batch, 2 for the batch
   // before, and so on; 0 if there is none. Recovery uses it to detect a lost item.
   uint64_t back = 0;
-  State state;  // used by kAppend, kState and kBounds
-  Index last;   // the index of the group's last entry; used by kState and kBounds
+  StoredHardState state;  // used by kAppend, kState and kBounds
+  Index last;             // the index of the group's last entry; used by kState and kBounds
   Term last_term;
   Index compacted;  // the last compacted index; used by kBounds
   Term compacted_term;
   Index first;         // the index of the item's first entry; used by kAppend, kPut and kMissing
   Term before_term;    // the term of the entry before `first`; used by kAppend
   uint64_t count = 0;  // the number of lost entries for kMissing, otherwise records.size()
-  std::vector<ItemRecord> records;
+  std::vector<EntryDescriptor> records;
 
   [[nodiscard]] bool has_records() const {
     return kind == ItemKind::kAppend || kind == ItemKind::kPut;
@@ -140,7 +140,7 @@ void encode_item(const DirectoryItem& item, uint32_t seed, std::string& director
 // The rest of this file scans a segment for batches, intact or damaged. Recovery and the dump tool
 // share this code, so it only reports damage and leaves the handling to the caller.
 
-struct SegmentBytes {
+struct SegmentContents {
   uint32_t number = 0;
   std::string bytes;
   size_t unreadable_bytes = 0;  // bytes with read errors, replaced by zeros
@@ -148,8 +148,8 @@ struct SegmentBytes {
 
 // Reads a whole segment. Sectors that cannot be read are replaced by zeros. `memory` is reused as
 // the buffer, because faulting in fresh pages costs more than reading into old ones.
-[[nodiscard]] Result<SegmentBytes> load_segment(env::File& file, uint32_t number,
-                                                std::string memory = {});
+[[nodiscard]] Result<SegmentContents> load_segment(env::File& file, uint32_t number,
+                                                   std::string memory = {});
 
 struct FoundBatch {
   BatchHeader header;
@@ -162,13 +162,13 @@ struct FoundBatch {
 // Returns the first batch that begins at or after offset `from`. A batch has a copy of its header
 // at each end, and is found if either copy is intact. Stale batches of other segments or logs are
 // skipped. A `log` of 0 accepts any log.
-[[nodiscard]] std::optional<FoundBatch> next_batch(const SegmentBytes& segment, uint64_t log,
+[[nodiscard]] std::optional<FoundBatch> next_batch(const SegmentContents& segment, uint64_t log,
                                                    uint64_t from);
 
 // Iterates over the directory items of a batch that next_batch() has found.
-class BatchScan {
+class BatchItemIterator {
  public:
-  BatchScan(const SegmentBytes& segment, const FoundBatch& batch);
+  BatchItemIterator(const SegmentContents& segment, const FoundBatch& batch);
 
   // Reads the next item. Returns false at the end of the directory, or earlier if an item is
   // damaged in both stored copies of the directory; see lost_items().
@@ -176,8 +176,8 @@ class BatchScan {
   // Returns the offset in the directory of the item that next() has just read.
   [[nodiscard]] uint32_t item_at() const { return item_at_; }
   [[nodiscard]] uint32_t item_bytes() const { return next_at_ - item_at_; }
-  [[nodiscard]] bool payload_good(const ItemRecord& record) const;
-  [[nodiscard]] std::string_view payload(const ItemRecord& record) const;
+  [[nodiscard]] bool payload_good(const EntryDescriptor& record) const;
+  [[nodiscard]] std::string_view payload(const EntryDescriptor& record) const;
   // True if the scan ended early, because an item is damaged in both copies of the directory.
   [[nodiscard]] bool lost_items() const { return ended_ && next_at_ < directory_bytes_; }
   // True if an item was damaged in one copy of the directory and had to be read from the other.

@@ -65,12 +65,12 @@ DirectoryItem some_item(Prng& prng, ItemKind kind) {
     auto offset = static_cast<uint32_t>(prng.below(1000));
     item.count = 1 + prng.below(kItemRecordsMax);
     for (uint64_t i = 0; i < item.count; ++i) {
-      ItemRecord record{Term(prng.next()),
-                        static_cast<uint8_t>(prng.next()),
-                        Stamp::from_micros(static_cast<int64_t>(prng.next())),
-                        static_cast<uint32_t>(prng.below(1000)),
-                        static_cast<uint32_t>(prng.next()),
-                        offset};
+      EntryDescriptor record{Term(prng.next()),
+                             static_cast<uint8_t>(prng.next()),
+                             Stamp::from_micros(static_cast<int64_t>(prng.next())),
+                             static_cast<uint32_t>(prng.below(1000)),
+                             static_cast<uint32_t>(prng.next()),
+                             offset};
       offset += record.bytes;
       item.records.push_back(record);
     }
@@ -83,11 +83,11 @@ constexpr ItemKind kKinds[] = {ItemKind::kAppend, ItemKind::kPut,     ItemKind::
 
 TEST(wal_format, a_header_round_trips_and_any_altered_header_is_refused) {
   const BatchHeader header = some_header();
-  for (const HeaderSide side : {HeaderSide::kHead, HeaderSide::kTail}) {
+  for (const HeaderCopy side : {HeaderCopy::kHead, HeaderCopy::kTail}) {
     const std::string bytes = encode_header(header, side);
     EXPECT_EQ(decode_header(bytes, side), header);
     EXPECT_EQ(
-        decode_header(bytes, side == HeaderSide::kHead ? HeaderSide::kTail : HeaderSide::kHead),
+        decode_header(bytes, side == HeaderCopy::kHead ? HeaderCopy::kTail : HeaderCopy::kHead),
         std::nullopt);
     for (size_t bit = 0; bit < bytes.size() * 8; ++bit) {
       std::string flipped = bytes;
@@ -135,7 +135,7 @@ TEST(wal_format, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(3));
   DirectoryItem read;
   for (int i = 0; i < 20'000; ++i) {
-    SegmentBytes segment;
+    SegmentContents segment;
     segment.number = 1;
     segment.bytes.resize(prng.below(300));
     for (char& byte : segment.bytes) {
@@ -212,7 +212,7 @@ TEST(wal_format, the_golden_logs_are_read) {
     ASSERT_TRUE(log.opened.ok());
     EXPECT_EQ(log.notes, "");
     ASSERT_EQ(log.groups.size(), 2u);
-    EXPECT_EQ(log.groups[0].state, (State{Term(1), NodeId(2), Index(2)}));
+    EXPECT_EQ(log.groups[0].state, (StoredHardState{Term(1), NodeId(2), Index(2)}));
     EXPECT_EQ(log.groups[0].compacted, Index(1));
     EXPECT_EQ(log.contents(1), "2:two 3:THREE");
     EXPECT_EQ(log.contents(2), "1:uno 2:z*40");

@@ -32,7 +32,7 @@ struct BatchSpan {
 };
 
 inline std::vector<BatchSpan> batches_of(FaultyDisk& disk, const std::string& path) {
-  SegmentBytes segment;
+  SegmentContents segment;
   segment.number = static_cast<uint32_t>(std::stoul(path.substr(path.rfind('-') + 1)));
   segment.bytes = disk.node(path).bytes;
   std::vector<BatchSpan> spans;
@@ -94,7 +94,9 @@ struct LogFixture {
     }
     wal->append(GroupId(group), nullptr, records);
   }
-  void state(uint32_t group, const State& state) { wal->append(GroupId(group), &state, {}); }
+  void state(uint32_t group, const StoredHardState& state) {
+    wal->append(GroupId(group), &state, {});
+  }
   Status flush() {
     Status result{Code::kInternal, "never called back"};
     wal->flush([&](Status status) { result = std::move(status); });

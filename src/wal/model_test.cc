@@ -12,7 +12,7 @@ namespace quorate::wal {
 namespace {
 
 struct ModelGroup {
-  State state;
+  StoredHardState state;
   uint64_t compacted = 0;
   uint64_t compacted_term = 0;
   uint64_t last = 0;
@@ -87,8 +87,8 @@ class ModelRun {
     const uint64_t back = prng_.bernoulli(1, 8) ? prng_.below(4) : 0;
     const uint64_t first = std::max(group.compacted, group.last - std::min(group.last, back)) + 1;
     const uint64_t count = prng_.below(4);
-    const State state{Term(term), NodeId(static_cast<uint32_t>(prng_.below(4))),
-                      Index(group.compacted)};
+    const StoredHardState state{Term(term), NodeId(static_cast<uint32_t>(prng_.below(4))),
+                                Index(group.compacted)};
     std::vector<Record> records;
     for (uint64_t i = first; i < first + count; ++i) {
       const std::string payload(prng_.below(30), static_cast<char>('a' + prng_.below(26)));

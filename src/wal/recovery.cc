@@ -14,7 +14,7 @@ namespace quorate::wal {
 namespace {
 
 // The result of verifying the checksums of one batch.
-struct BatchCheck {
+struct BatchCheckResult {
   std::vector<std::string> bad;  // one message per payload with a bad checksum
   bool lost_items = false;
   bool repaired = false;
@@ -24,20 +24,21 @@ struct BatchCheck {
   [[nodiscard]] bool whole() const { return bad.empty() && !lost_items; }
 };
 
-[[nodiscard]] BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch);
+[[nodiscard]] BatchCheckResult check_batch(const SegmentContents& segment, const FoundBatch& batch);
 
 // Rebuilds each group's log by applying the items of all batches in order. Every item points back
 // to the batch with its group's previous item, so a lost item is detected at the group's next item.
 // If a group has no item after a lost batch, recovery must assume that the group has lost data.
-class Replay {
+class LogReplayer {
  public:
-  explicit Replay(std::vector<uint8_t> kinds_kept) : kinds_kept_(std::move(kinds_kept)) {}
+  explicit LogReplayer(std::vector<uint8_t> kinds_kept) : kinds_kept_(std::move(kinds_kept)) {}
 
   // The replay begins at this batch. Earlier ones were freed, so they do not count as missing.
   void begin(uint64_t batch) { begin_ = batch; }
   // Applies the items of one batch. Payload checksums are verified again only if `check` found a
   // bad payload.
-  void apply(const SegmentBytes& segment, const FoundBatch& batch, const BatchCheck& check);
+  void apply(const SegmentContents& segment, const FoundBatch& batch,
+             const BatchCheckResult& check);
   // Records a loss of data that begins in batch `first` and may extend to later batches. Every
   // group is then assumed to lack entries at the end of its log, until its next item shows
   // otherwise.
@@ -52,14 +53,14 @@ class Replay {
     uint32_t item_bytes;
   };
 
-  void apply_item(const DirectoryItem& item, ItemLocation source, const BatchScan& scan);
+  void apply_item(const DirectoryItem& item, ItemLocation source, const BatchItemIterator& scan);
   RebuiltGroup& group_of(const DirectoryItem& item, uint64_t batch);
   void doubt(RebuiltGroup& group, Index last, Term term);
-  static void bound_guesses(GroupLog& log);
+  static void bound_guesses(GroupLogIndex& log);
   static void cut_guesses(RebuiltGroup& group);
   static void cut_before(RebuiltGroup& group, Index first);
   void apply_append(RebuiltGroup& group, const DirectoryItem& item, ItemLocation source);
-  void apply_records(RebuiltGroup& group, const DirectoryItem& item, const BatchScan& scan);
+  void apply_records(RebuiltGroup& group, const DirectoryItem& item, const BatchItemIterator& scan);
 
   std::vector<uint8_t> kinds_kept_;
   bool verify_ = true;  // true if the current batch has a bad payload, so each must be checked
@@ -69,20 +70,20 @@ class Replay {
 
 uint32_t cost_of(const DirectoryItem& item, uint32_t item_bytes) {
   uint64_t bytes = 2 * uint64_t{item_bytes};
-  for (const ItemRecord& record : item.records) {
+  for (const EntryDescriptor& record : item.records) {
     bytes += record.bytes;
   }
   return static_cast<uint32_t>(std::min<uint64_t>(bytes, UINT32_MAX));
 }
 
-BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch) {
-  BatchCheck check;
-  BatchScan scan(segment, batch);
+BatchCheckResult check_batch(const SegmentContents& segment, const FoundBatch& batch) {
+  BatchCheckResult check;
+  BatchItemIterator scan(segment, batch);
   DirectoryItem item;
   bool one_bit_each = true;
   while (scan.next(item)) {
     for (size_t i = 0; i < item.records.size(); ++i) {
-      const ItemRecord& record = item.records[i];
+      const EntryDescriptor& record = item.records[i];
       if (scan.payload_good(record)) {
         continue;
       }
@@ -103,9 +104,10 @@ BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch) {
   return check;
 }
 
-void Replay::apply(const SegmentBytes& segment, const FoundBatch& batch, const BatchCheck& check) {
+void LogReplayer::apply(const SegmentContents& segment, const FoundBatch& batch,
+                        const BatchCheckResult& check) {
   verify_ = !check.bad.empty();
-  BatchScan scan(segment, batch);
+  BatchItemIterator scan(segment, batch);
   DirectoryItem item;
   while (scan.next(item)) {
     apply_item(item, {batch.header.number, scan.item_at(), scan.item_bytes()}, scan);
@@ -115,7 +117,7 @@ void Replay::apply(const SegmentBytes& segment, const FoundBatch& batch, const B
   }
 }
 
-void Replay::lose_batches(uint64_t first) {
+void LogReplayer::lose_batches(uint64_t first) {
   for (auto& [id, group] : groups_) {
     group.uncertain = true;
     // A lost item is normally detected because the group's next item points back to its batch
@@ -125,7 +127,7 @@ void Replay::lose_batches(uint64_t first) {
   }
 }
 
-RebuiltGroup& Replay::group_of(const DirectoryItem& item, uint64_t batch) {
+RebuiltGroup& LogReplayer::group_of(const DirectoryItem& item, uint64_t batch) {
   const auto known = groups_.find(item.group);
   if (known != groups_.end() && (item.back == 0 || item.life != known->second.life)) {
     groups_.erase(known);  // the group was recreated, and its kRemove was lost
@@ -147,7 +149,7 @@ RebuiltGroup& Replay::group_of(const DirectoryItem& item, uint64_t batch) {
 // Marks the group's uncommitted entries through `last` as lost (a hole). Called when some of the
 // group's WAL items are missing, because those items may have overwritten any uncommitted entry. A
 // later item has shown that entry `last` has the term `term`. The other terms are unknown.
-void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
+void LogReplayer::doubt(RebuiltGroup& group, Index last, Term term) {
   const Index from = std::max(group.log.state().commit, group.log.compacted()).next();
   if (from <= last) {
     group.log.put(from, last, EntryRun::with_unknown_term(from));
@@ -161,7 +163,7 @@ void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
 // never match a wrong entry. This guess is safe: a peer's entry with that term was written by the
 // same leader as the entry after the gap, so it must be the lost entry. An older term could match
 // an entry that was never committed.
-void Replay::bound_guesses(GroupLog& log) {
+void LogReplayer::bound_guesses(GroupLogIndex& log) {
   const std::vector<EntryRun> runs = log.runs();
   for (size_t i = runs.size(); i > 0; --i) {
     const Index last = log.end_of(i - 1);
@@ -175,7 +177,7 @@ void Replay::bound_guesses(GroupLog& log) {
 // the log before a lost, committed entry whose term is only a guess. If the guess were wrong, Raft
 // would refuse for ever to replace that committed entry with the leader's. After the truncation,
 // the replica is suspect (may not vote) until a leader has brought it up to date.
-void Replay::cut_guesses(RebuiltGroup& group) {
+void LogReplayer::cut_guesses(RebuiltGroup& group) {
   for (const EntryRun& run : group.log.runs()) {
     const Term guess = group.log.term_at(run.first);
     const bool certain = guess <= Term(1) || guess == group.log.term_at(run.first.previous());
@@ -200,14 +202,14 @@ void Replay::cut_guesses(RebuiltGroup& group) {
   }
 }
 
-void Replay::cut_before(RebuiltGroup& group, Index first) {
+void LogReplayer::cut_before(RebuiltGroup& group, Index first) {
   const Index keep = std::max(first.previous(), group.log.compacted());
   group.log.set_last(keep, group.log.term_at(keep));
   std::erase_if(group.marked, [keep](Index index) { return index > keep; });
   group.suspect = true;
 }
 
-std::map<GroupId, RebuiltGroup> Replay::take_groups() {
+std::map<GroupId, RebuiltGroup> LogReplayer::take_groups() {
   for (auto& [id, group] : groups_) {
     bound_guesses(group.log);
     cut_guesses(group);
@@ -215,7 +217,8 @@ std::map<GroupId, RebuiltGroup> Replay::take_groups() {
   return std::move(groups_);
 }
 
-void Replay::apply_item(const DirectoryItem& item, ItemLocation source, const BatchScan& scan) {
+void LogReplayer::apply_item(const DirectoryItem& item, ItemLocation source,
+                             const BatchItemIterator& scan) {
   if (item.kind == ItemKind::kRemove) {
     groups_.erase(item.group);
     return;
@@ -255,10 +258,11 @@ void Replay::apply_item(const DirectoryItem& item, ItemLocation source, const Ba
   }
 }
 
-void Replay::apply_append(RebuiltGroup& group, const DirectoryItem& item, ItemLocation source) {
-  GroupLog& log = group.log;
+void LogReplayer::apply_append(RebuiltGroup& group, const DirectoryItem& item,
+                               ItemLocation source) {
+  GroupLogIndex& log = group.log;
   if (item.first <= log.compacted()) {
-    return;  // ignore an append at a compacted index; Log::append() never writes one
+    return;  // ignore an append at a compacted index; SegmentedWal::append() never writes one
   }
   if (item.first > log.last().next()) {
     // There is a gap before this item. The missing entries were in segments that have been freed:
@@ -273,9 +277,10 @@ void Replay::apply_append(RebuiltGroup& group, const DirectoryItem& item, ItemLo
 // Records the term of each entry of the item, marks entries with a bad payload as lost, and lists
 // the entries that the node needs at startup (kinds_kept_: membership changes). The caller has
 // already recorded their location.
-void Replay::apply_records(RebuiltGroup& group, const DirectoryItem& item, const BatchScan& scan) {
+void LogReplayer::apply_records(RebuiltGroup& group, const DirectoryItem& item,
+                                const BatchItemIterator& scan) {
   for (size_t i = 0; i < item.records.size(); ++i) {
-    const ItemRecord& record = item.records[i];
+    const EntryDescriptor& record = item.records[i];
     const Index index = item.first + i;
     if (index <= group.log.compacted()) {
       continue;
@@ -337,10 +342,10 @@ class Recovery {
   Status check_unborn();
   void check_newest();
   void drop_freed();
-  Result<SegmentBytes*> load(size_t i);
+  Result<SegmentContents*> load(size_t i);
   Result<uint64_t> first_number(size_t i);
   Status replay_segment(size_t i);
-  bool recover_batch(const SegmentBytes& bytes, const FoundBatch& batch, Segment& segment);
+  bool recover_batch(const SegmentContents& bytes, const FoundBatch& batch, Segment& segment);
   void lose(uint64_t last, const std::string& where);
   void end_at(size_t file, const std::string& why);
   void finish();
@@ -355,9 +360,9 @@ class Recovery {
   env::Disk& disk_;
   const Options& options_;
   RecoveredLog out_;
-  Replay replay_;
+  LogReplayer replay_;
   std::vector<SegmentFile> files_;
-  SegmentBytes loaded_;              // only one segment is held in memory at a time
+  SegmentContents loaded_;           // only one segment is held in memory at a time
   std::unique_ptr<env::File> file_;  // the open file of loaded_
   uint64_t durable_ = 0;
   uint64_t expected_ = 0;  // the number of the next batch; 0: not known yet
@@ -385,7 +390,7 @@ Status Recovery::list() {
   return Status::success();
 }
 
-Result<SegmentBytes*> Recovery::load(size_t i) {
+Result<SegmentContents*> Recovery::load(size_t i) {
   if (loaded_.number == files_[i].number) {
     return &loaded_;
   }
@@ -521,7 +526,7 @@ Result<uint64_t> Recovery::first_number(size_t i) {
     // whole segment for a batch.
     std::string head(kHeaderBytes, '\0');
     const auto got = (*file)->read(0, head);
-    const auto header = decode_header(head, HeaderSide::kHead);
+    const auto header = decode_header(head, HeaderCopy::kHead);
     if (got.ok() && header && header->segment == files_[i].number && header->log == out_.log) {
       return header->number;
     }
@@ -597,8 +602,9 @@ Status Recovery::replay_segment(size_t i) {
 }
 
 // Returns false if the log ends before this batch.
-bool Recovery::recover_batch(const SegmentBytes& bytes, const FoundBatch& batch, Segment& segment) {
-  const BatchCheck check = check_batch(bytes, batch);
+bool Recovery::recover_batch(const SegmentContents& bytes, const FoundBatch& batch,
+                             Segment& segment) {
+  const BatchCheckResult check = check_batch(bytes, batch);
   const std::string name = "batch " + std::to_string(batch.header.number);
   bool synced = batch.header.number <= durable_;
   if (MUTANT(cut_damaged_synced_record)) {

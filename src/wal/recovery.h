@@ -18,7 +18,7 @@
 
 #include "env/disk.h"
 #include "wal/format.h"
-#include "wal/group_log.h"
+#include "wal/group_log_index.h"
 #include "wal/segments.h"
 #include "wal/wal.h"
 
@@ -27,7 +27,7 @@ namespace quorate::wal {
 struct RebuiltGroup {
   explicit RebuiltGroup(GroupId group) : log(group) {}
 
-  GroupLog log;
+  GroupLogIndex log;
   // Distinguishes this group from an earlier, removed group with the same id.
   uint16_t life = 0;
   uint64_t last_batch = 0;    // the last batch with an item of this group

@@ -38,7 +38,7 @@
 
 namespace quorate::wal {
 
-struct PinnedGroup;
+struct GroupEntry;
 
 // The offset of a batch in its segment, and the sizes of its parts. With these, the batch's
 // contents can be read without reading its header first.
@@ -56,7 +56,7 @@ struct Segment {
   uint64_t end = 0;                 // the file offset of the next batch
   uint32_t size = 0;                // the size of the file in bytes
   uint32_t ahead = 0;               // the size of the preallocated part of the file
-  PinnedGroup* pinned = nullptr;    // list of the groups whose oldest needed record is here
+  GroupEntry* pinned = nullptr;     // list of the groups whose oldest needed record is here
   size_t pinned_by_entries = 0;     // how many of them need an entry, not just their state
 };
 

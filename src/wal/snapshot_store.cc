@@ -52,8 +52,8 @@ struct CompleteSnapshot {
 // A snapshot that is being received.
 struct PartialSnapshot {
   PartialSnapshot(SnapshotInfo info, std::unique_ptr<env::File> opened)
-      : file(std::move(info), std::move(opened), GrowingSnapshot::TailPolicy::kInFile) {}
-  GrowingSnapshot file;
+      : file(std::move(info), std::move(opened), SnapshotBlockWriter::TailPolicy::kInFile) {}
+  SnapshotBlockWriter file;
   ObjectLifetime lifetime;
 };
 
@@ -79,7 +79,7 @@ class FileSnapshotStore final : public SnapshotStore {
   // Renames a complete, synced file from its temporary name (with `suffix`) to its final name, in
   // the background. `wanted` tracks the caller's lifetime: if the caller is destroyed before the
   // rename completes, the file is removed.
-  void publish(const SnapshotInfo& info, std::string_view suffix, ObjectLifetime::Observer wanted,
+  void publish(const SnapshotInfo& info, std::string_view suffix, ObjectLifetime::AliveToken wanted,
                Done done);
 
  private:
@@ -106,14 +106,14 @@ class FileSnapshotStore final : public SnapshotStore {
   ObjectLifetime lifetime_;
 };
 
-class FileWriter final : public SnapshotWriter {
+class FileSnapshotWriter final : public SnapshotWriter {
  public:
-  FileWriter(FileSnapshotStore& store, SnapshotInfo info, std::unique_ptr<env::File> file)
+  FileSnapshotWriter(FileSnapshotStore& store, SnapshotInfo info, std::unique_ptr<env::File> file)
       : store_(store),
         name_(name_of(info)),
         file_(std::in_place, std::move(info), std::move(file),
-              GrowingSnapshot::TailPolicy::kInMemory) {}
-  ~FileWriter() override {
+              SnapshotBlockWriter::TailPolicy::kInMemory) {}
+  ~FileSnapshotWriter() override {
     file_.reset();
     if (!finished_) {
       (void)store_.disk().remove(store_.path(name_ + std::string(kNewSuffix)));
@@ -136,14 +136,14 @@ class FileWriter final : public SnapshotWriter {
  private:
   FileSnapshotStore& store_;
   const std::string name_;
-  std::optional<GrowingSnapshot> file_;
+  std::optional<SnapshotBlockWriter> file_;
   bool finished_ = false;
   ObjectLifetime lifetime_;
 };
 
-class FileReader final : public SnapshotReader {
+class FileSnapshotReader final : public SnapshotReader {
  public:
-  FileReader(std::shared_ptr<CompleteSnapshot> whole, std::unique_ptr<env::File> file)
+  FileSnapshotReader(std::shared_ptr<CompleteSnapshot> whole, std::unique_ptr<env::File> file)
       : whole_(std::move(whole)), file_(std::move(file)) {}
 
   [[nodiscard]] const SnapshotInfo& info() const override { return whole_->info; }
@@ -283,7 +283,7 @@ Status FileSnapshotStore::publish_now(const SnapshotInfo& info, std::string_view
 // from the leader. settled() then deletes the renamed file, unless a snapshot with the same index
 // and term, and thus the same file name, is stored or being published.
 void FileSnapshotStore::publish(const SnapshotInfo& info, std::string_view suffix,
-                                ObjectLifetime::Observer wanted, Done done) {
+                                ObjectLifetime::AliveToken wanted, Done done) {
   if (MUTANT(snapshot_counts_before_rename_sync)) {
     done(publish_now(info, suffix));
     return;
@@ -344,7 +344,7 @@ Result<std::unique_ptr<SnapshotReader>> FileSnapshotStore::newest(GroupId group)
       auto file = disk_.open(path(name_of((*whole)->info)), env::OpenMode::kRead);
       RETURN_IF_ERROR(file);
       return std::unique_ptr<SnapshotReader>(
-          std::make_unique<FileReader>(*whole, std::move(file).value()));
+          std::make_unique<FileSnapshotReader>(*whole, std::move(file).value()));
     }
   }
   return Status{Code::kNotFound, "the group has no snapshot"};
@@ -362,7 +362,7 @@ Result<std::unique_ptr<SnapshotWriter>> FileSnapshotStore::create(SnapshotInfo i
   RETURN_IF_ERROR(file);
   RETURN_IF_ERROR((*file)->truncate(0));
   return std::unique_ptr<SnapshotWriter>(
-      std::make_unique<FileWriter>(*this, std::move(info), std::move(*file)));
+      std::make_unique<FileSnapshotWriter>(*this, std::move(info), std::move(*file)));
 }
 
 uint64_t FileSnapshotStore::received(GroupId group, Index index, Term term) const {
@@ -710,7 +710,7 @@ Result<std::string> read_body(env::File& file, const SnapshotInfo& info, uint64_
 
 // ---- writing ------------------------------------------------------------------------------------
 
-Status GrowingSnapshot::resume(const ValidPrefix& good) {
+Status SnapshotBlockWriter::resume(const ValidPrefix& good) {
   bytes_ = good.bytes;
   crc_ = good.crc;
   block_ = good.bytes / kBlockBytes;
@@ -729,7 +729,7 @@ Status GrowingSnapshot::resume(const ValidPrefix& good) {
   return Status::success();
 }
 
-void GrowingSnapshot::frame(std::string_view body) {
+void SnapshotBlockWriter::frame(std::string_view body) {
   crc_ = crc32c(body, crc_);
   bytes_ += body.size();
   while (filling_.size() + body.size() >= kBlockBytes) {
@@ -741,12 +741,12 @@ void GrowingSnapshot::frame(std::string_view body) {
   filling_.append(body);
 }
 
-void GrowingSnapshot::end_block() {
+void SnapshotBlockWriter::end_block() {
   encode_block(filling_, block_++, seed_, pending_);
   filling_.clear();
 }
 
-void GrowingSnapshot::add(std::string_view body, Done done) {
+void SnapshotBlockWriter::add(std::string_view body, Done done) {
   frame(body);
   // Write only whole disk blocks now. The remaining bytes stay in pending_.
   std::string blocks = std::move(pending_);
@@ -764,7 +764,7 @@ void GrowingSnapshot::add(std::string_view body, Done done) {
               std::move(done));
 }
 
-void GrowingSnapshot::finish(Done done) {
+void SnapshotBlockWriter::finish(Done done) {
   if (!filling_.empty()) {
     end_block();
   }
@@ -780,7 +780,7 @@ void GrowingSnapshot::finish(Done done) {
               std::move(done));
 }
 
-void GrowingSnapshot::write_aside(std::string blocks, env::SyncMode sync, Done done) {
+void SnapshotBlockWriter::write_aside(std::string blocks, env::SyncMode sync, Done done) {
   const uint64_t at = std::exchange(at_, at_ + blocks.size());
   file_->write_aside(at, std::move(blocks), sync,
                      [this, done = std::move(done)](Status status) mutable {

@@ -135,7 +135,7 @@ struct ValidPrefix {
 // Writes the file of a snapshot that is being taken or received, and splits the body into
 // checksummed blocks. Writes run in the background, so that they do not block the event loop. The
 // file is synced periodically, because one large sync would delay the WAL syncs that clients await.
-class GrowingSnapshot {
+class SnapshotBlockWriter {
  public:
   using Done = UniqueFunction<void(Status)>;
   // Says what happens to trailing bytes that do not yet fill a disk block. They always stay in
@@ -143,14 +143,14 @@ class GrowingSnapshot {
   // little as possible in a crash.
   enum class TailPolicy : uint8_t { kInMemory, kInFile };
 
-  GrowingSnapshot(SnapshotInfo info, std::unique_ptr<env::File> file, TailPolicy rest)
+  SnapshotBlockWriter(SnapshotInfo info, std::unique_ptr<env::File> file, TailPolicy rest)
       : info_(std::move(info)),
         file_(std::move(file)),
         seed_(seed_of(info_)),
         rest_(rest),
         pending_(encode_snapshot_head(info_)) {}
-  GrowingSnapshot(const GrowingSnapshot&) = delete;
-  GrowingSnapshot& operator=(const GrowingSnapshot&) = delete;
+  SnapshotBlockWriter(const SnapshotBlockWriter&) = delete;
+  SnapshotBlockWriter& operator=(const SnapshotBlockWriter&) = delete;
 
   // Resumes writing a file that a crash left incomplete, after its intact part `good`.
   [[nodiscard]] Status resume(const ValidPrefix& good);

@@ -26,9 +26,9 @@ namespace quorate::wal {
 namespace {
 
 using testing::Line;
-using testing::ScriptError;
+using testing::TranscriptError;
 
-class WalScript final : public testing::Script {
+class WalScript final : public testing::TranscriptInterpreter {
  public:
   WalScript() {
     log_.options.spare_segments = 0;
@@ -41,7 +41,7 @@ class WalScript final : public testing::Script {
     const auto verb = std::find_if(std::begin(kVerbs), std::end(kVerbs),
                                    [&](const Verb& each) { return each.name == line.verb; });
     if (verb == std::end(kVerbs)) {
-      throw ScriptError("unknown verb " + line.verb);
+      throw TranscriptError("unknown verb " + line.verb);
     }
     return (this->*verb->run)(line);
   }
@@ -108,7 +108,7 @@ class WalScript final : public testing::Script {
   }
   std::string smash(const Line& line) {
     for (auto& [path, node] : log_.disk.names()) {
-      SegmentBytes segment{segment_number(path.substr(4)), node->bytes, 0};
+      SegmentContents segment{segment_number(path.substr(4)), node->bytes, 0};
       uint64_t at = 0;
       while (const auto found = next_batch(segment, 0, at)) {
         at = found->end();

@@ -43,11 +43,11 @@ struct Record {
   Buffer payload;
 };
 
-struct State {
+struct StoredHardState {
   Term term;
   NodeId vote;
   Index commit;
-  bool operator==(const State&) const = default;
+  bool operator==(const StoredHardState&) const = default;
 };
 
 struct TermRun {
@@ -63,7 +63,7 @@ struct LogHole {
 // The state of one group's log after recovery.
 struct RecoveredGroup {
   GroupId group;
-  State state;
+  StoredHardState state;
   Index compacted;  // entries through here were dropped in favour of a snapshot
   Term compacted_term;
   Index last;                  // == compacted if the log is empty
@@ -136,7 +136,8 @@ class Wal {
   // consecutive indexes, starting at most at the group's last index + 1. If the log already has the
   // first index, that entry and all later ones are replaced, unless the records only restore
   // unreadable entries (a hole).
-  virtual void append(GroupId group, const State* state, std::span<const Record> records) = 0;
+  virtual void append(GroupId group, const StoredHardState* state,
+                      std::span<const Record> records) = 0;
   // Prefetches the memory that append() will use.
   virtual void fetch_ahead(GroupId group) const = 0;
   // Allows the entries through `index` to be dropped, because a durable snapshot covers them. A

@@ -18,7 +18,7 @@ TEST(wal, flushed_entries_survive_a_restart) {
   ASSERT_EQ(log.groups.size(), 1u);
   const RecoveredGroup& group = log.groups[0];
   EXPECT_EQ(group.last, Index(3));
-  EXPECT_EQ(group.state, (State{Term(3), NodeId(2), Index(1)}));
+  EXPECT_EQ(group.state, (StoredHardState{Term(3), NodeId(2), Index(1)}));
   EXPECT_TRUE(group.holes.empty());
   EXPECT_FALSE(group.tail_suspect);
   EXPECT_EQ(log.contents(1), "1:a 2:b 3:c");
@@ -250,7 +250,7 @@ TEST(wal, segments_are_freed_and_recycled_once_compacted) {
   EXPECT_EQ(log.groups[0].last, Index(400));
   EXPECT_EQ(log.groups[0].compacted, Index(390));
   EXPECT_TRUE(log.groups[0].holes.empty());
-  EXPECT_EQ(log.groups[1].state, (State{Term(1), NodeId(1), Index(0)}))
+  EXPECT_EQ(log.groups[1].state, (StoredHardState{Term(1), NodeId(1), Index(0)}))
       << "the newest state of an idle group outlives its segment";
 }
 

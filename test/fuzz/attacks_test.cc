@@ -303,7 +303,7 @@ class Victim {
     blocked_seconds = yielder.blocked;
     ASSERT(machine_.digest() == digest_, "all changes are undone");
     const kv::Answer decoded = kv::decode_answer(answer);
-    const kv::BatchResult* const ran = std::get_if<kv::BatchResult>(&decoded);
+    const kv::RedisBatchResult* const ran = std::get_if<kv::RedisBatchResult>(&decoded);
     return ran != nullptr ? std::string(ran->replies.substr(0, 200))
                           : "-" + std::get<Status>(decoded).message();
   }
@@ -349,7 +349,7 @@ class Victim {
     }
     std::string answer;
     ASSERT(machine_.apply(body, context, &answer));
-    ASSERT(!std::get<kv::BatchResult>(kv::decode_answer(answer)).replies.starts_with('-'));
+    ASSERT(!std::get<kv::RedisBatchResult>(kv::decode_answer(answer)).replies.starts_with('-'));
   }
 
   std::string request_of(const Attack& attack, size_t bytes_max) {
@@ -387,7 +387,7 @@ class Victim {
   const Shape shape_;
   // It is also the name of a consumer group, so it is no longer than a key.
   const std::string member_ = member_at(0).substr(0, limits::kKeyBytesMax - 1) + 'z';
-  state::HostedMachine<kv::State> machine_;
+  state::MachineAdapter<kv::State> machine_;
   Index index_;
   uint64_t digest_ = 0;
   std::string query_;

@@ -54,7 +54,7 @@ class Replicas final : private state::AnswerSink {
 
   [[nodiscard]] Stamp now() const { return now_; }
 
-  void apply(std::string_view body, state::CommandKey key = {}) {
+  void apply(std::string_view body, state::IdempotencyKey key = {}) {
     state::BatchWriter batch;
     batch.add({.service = service_, .key = key, .body = body});
     apply(batch);
@@ -179,7 +179,8 @@ void drive(const Speaker& speaker, Input& input, Replicas& replicas) {
   for (int steps = 0; steps < 64 && !input.empty(); ++steps) {
     const size_t step = input.below(16);
     if (step < 11) {
-      const auto key = step == 10 ? state::CommandKey::of(input.text()) : state::CommandKey();
+      const auto key =
+          step == 10 ? state::IdempotencyKey::of(input.text()) : state::IdempotencyKey();
       if (const std::string body = speaker.command(input, replicas.now()); !body.empty()) {
         replicas.apply(body, key);
       }

@@ -164,7 +164,7 @@ void run_http(Input& input) {
 
 void read_raft_item(const Buffer& bytes) {
   raft::SingleAppend append;
-  raft::Acknowledgement answer;
+  raft::AppendAck answer;
   const Result<raft::Message> message = raft::decode_message(bytes);
   if (raft::decode(bytes.view(), bytes, append) && message.ok()) {
     ASSERT(*message == raft::to_message(append), "the quick decoder agrees with the general one");

@@ -80,7 +80,7 @@ void write_log(Input& input, wal::LogFixture& log) {
       if (step == 1 && end.last > end.compacted) {  // a new leader replaces the last entry
         end = {end.compacted, end.last.previous(), end.term.next()};
       }
-      const wal::State state{end.term, NodeId(1), end.compacted};
+      const wal::StoredHardState state{end.term, NodeId(1), end.compacted};
       std::string payload =
           payload_for(group, ++end.last, end.term) + input.text().substr(0, 20'000);
       const wal::Record record{end.last, end.term, 0, {}, Buffer::adopt(std::move(payload))};

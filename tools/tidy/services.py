@@ -16,11 +16,11 @@ LISTS = ("src/server/all_", "src/server/node_runtime.")
 FOUNDATIONS = {
     ("kv", "src/server/access/node_authenticator."): "the home of a user is a keyspace",
     ("kv", "src/server/backup/backups."): "a restore obeys the memory limit of keys",
-    ("kv", "src/server/declarations."): "the file declares keyspaces",
-    ("kv", "src/server/key_groups."): "it tells the API of keys where they are",
-    ("kv", "src/server/long_commands."): "only Redis commands can run for long",
+    ("kv", "src/server/provisioning_spec."): "the file declares keyspaces",
+    ("kv", "src/server/default_keyspace_binder."): "it tells the API of keys where they are",
+    ("kv", "src/server/long_command_monitor."): "only Redis commands can run for long",
     ("kv", "src/server/memory_monitor."): "keys are the only data that a node may evict",
-    ("kv", "src/server/node_caches."): "a cache region holds the keys of a keyspace",
+    ("kv", "src/server/cache_service_host."): "a cache region holds the keys of a keyspace",
     ("kv", "src/server/resp_"): "a command of Redis is a transaction on keys",
     ("kv", "src/server/console/sampler."): "the same",
 }

@@ -39,7 +39,7 @@ Result<std::optional<ArchiveStatus>> read_archived(const std::string& path) {
   if (!file.ok()) {
     return std::optional<ArchiveStatus>();
   }
-  const auto block = file->next(BlockReader::ReadDepth::kDecompress);
+  const auto block = file->next(BlockReader::BodyReadMode::kDecompress);
   if (!block.ok() || !block->has_value()) {
     return std::optional<ArchiveStatus>();
   }
@@ -47,7 +47,7 @@ Result<std::optional<ArchiveStatus>> read_archived(const std::string& path) {
   const boost::json::object body = parse_object((*block)->body);
   ArchiveStatus archived{header.cluster,  get_bytes(body, "name"),
                          header.timeline, get_number(body, "gap_ms"),
-                         header.position, Position::from_json(body).indexes};
+                         header.position, ClusterLogPosition::from_json(body).indexes};
   archived.stamps.resize(archived.reached.indexes.size());
   return std::optional(std::move(archived));
 }
@@ -85,7 +85,7 @@ Status Archive::save(const ArchiveStatus& now) {
   Result<BlockWriter> file =
       BlockWriter::create(directory + kArchivedName, BlockWriter::Mode::kWhole);
   RETURN_IF_ERROR(file);
-  boost::json::object body = Position{.indexes = now.stamps}.to_json();
+  boost::json::object body = ClusterLogPosition{.indexes = now.stamps}.to_json();
   body["name"] = now.name;
   body["gap_ms"] = now.gap_ms;
   RETURN_IF_ERROR(file->write_header(

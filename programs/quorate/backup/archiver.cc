@@ -97,7 +97,7 @@ Status Archiver::check_files() {
     return Status::success();
   }
   const auto& [number, path] = *archive_.bases.rbegin();
-  Result<RestorePlan> plan = RestorePlan::of_base(path, RestorePlan::ReadDepth::kSkip, silent_);
+  Result<RestorePlan> plan = RestorePlan::of_base(path, RestorePlan::BodyReadMode::kSkip, silent_);
   if (plan.status().code() == Code::kPreconditionFailed) {
     return plan.status();
   }
@@ -115,7 +115,7 @@ Status Archiver::check_files() {
   }
   base_ms_ = plan->header().position.at_ms;
   if (const Status status =
-          plan->extend(archive_, number, {}, RestorePlan::ReadDepth::kSkip, silent_);
+          plan->extend(archive_, number, {}, RestorePlan::BodyReadMode::kSkip, silent_);
       !status.ok()) {
     note_gap(status.message());
   }
@@ -264,7 +264,7 @@ Status Archiver::sync() {
 Status Archiver::report() {
   boost::json::object body = archive_.archived->reached.to_json();
   body["gap_ms"] = archive_.archived->gap_ms;
-  const Result<client::Answer> answer =
+  const Result<client::HttpResponse> answer =
       session_.call({.method = "PUT",
                      .target = "/cluster/backup/archives/" + percent_encode(written_.name),
                      .body = boost::json::serialize(body)});
@@ -343,7 +343,7 @@ Status Archiver::prune() {
   // restore then needs an older base backup.
   if (first_kept != 0 && first_kept != files->bases.begin()->first && first_kept != damaged_base_) {
     const Result<RestorePlan> plan =
-        RestorePlan::of_base(files->bases[first_kept], RestorePlan::ReadDepth::kVerify, silent_);
+        RestorePlan::of_base(files->bases[first_kept], RestorePlan::BodyReadMode::kVerify, silent_);
     if (!plan.ok()) {
       damaged_base_ = first_kept;
       say("damaged", plan.status().message() + ". Keeping the older files");

@@ -20,7 +20,7 @@
 #include <optional>
 #include <string>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 #include "programs/quorate/backup/archive.h"
 #include "programs/quorate/backup/backup_job.h"
 
@@ -35,7 +35,8 @@ class Archiver {
     bool once = false;     // exit once the archive has all writes from before this run
   };
 
-  Archiver(Session& session, Options options) : session_(session), options_(std::move(options)) {}
+  Archiver(CommandContext& session, Options options)
+      : session_(session), options_(std::move(options)) {}
 
   // Runs until `stop` is set. With the option `once`, returns when the archive is up to date, and
   // fails if log entries were found to be missing.
@@ -61,15 +62,15 @@ class Archiver {
   void roll_back();
   void say(const std::string& event, const std::string& text);
 
-  Session& session_;
+  CommandContext& session_;
   const Options options_;
   File lock_;
   Archive archive_;
   ArchiveStatus written_;  // like archive_.archived, but including what is not synced yet
   bool needs_timeline_ = false;
   Status gap_;
-  std::optional<Position> target_;  // the position up to which the log is being copied
-  uint64_t marks_ = 0;              // marks since the last rollback or new timeline
+  std::optional<ClusterLogPosition> target_;  // the position up to which the log is being copied
+  uint64_t marks_ = 0;                        // marks since the last rollback or new timeline
   std::optional<BlockWriter> log_;
   ProgressReporter silent_;
   std::unique_ptr<BackupJob> base_;

@@ -24,8 +24,8 @@ namespace json = boost::json;
 
 // Runs the command `kRun`, but rejects a URL as its argument, because the command would mistake it
 // for a file name.
-template <ExitCode (*kRun)(Session&)>
-ExitCode with_local_path(Session& session) {
+template <ExitCode (*kRun)(CommandContext&)>
+ExitCode with_local_path(CommandContext& session) {
   const std::string& path = session.arguments().words[0];
   if (path.find("://") != std::string::npos) {
     return session.usage_error("'" + path +
@@ -43,8 +43,8 @@ struct BackupSummary {
   std::vector<std::string> unchecked_nodes;
 };
 
-Result<Cutoffs> read_cutoffs(const Arguments& arguments) {
-  Cutoffs cutoffs;
+Result<HaltedGroupCutoffs> read_cutoffs(const Arguments& arguments) {
+  HaltedGroupCutoffs cutoffs;
   for (const std::string& text : split_nodes(arguments.value("--before").value_or(""))) {
     const std::optional<state::CommandId> command = state::CommandId::parse(text);
     if (!command.has_value() || !cutoffs.emplace(command->group.value(), *command).second) {
@@ -56,7 +56,7 @@ Result<Cutoffs> read_cutoffs(const Arguments& arguments) {
   return cutoffs;
 }
 
-Result<BackupSummary> write_backup(Session& session, const std::string& path,
+Result<BackupSummary> write_backup(CommandContext& session, const std::string& path,
                                    const BackupJob::Options& options) {
   Result<BlockWriter> file = BlockWriter::create(path, BlockWriter::Mode::kWhole);
   RETURN_IF_ERROR(file);
@@ -71,14 +71,14 @@ Result<BackupSummary> write_backup(Session& session, const std::string& path,
   }
 }
 
-ExitCode create(Session& asked) {
+ExitCode create(CommandContext& asked) {
   const std::string& path = asked.arguments().words[0];
   const bool is_survivor = asked.arguments().has("--survivor");
   client::Options options = asked.client_options();
   if (is_survivor && options.nodes.size() != 1) {
     return asked.usage_error("--survivor backs up a single node; name it with --node HOST:PORT");
   }
-  const Result<Cutoffs> cutoffs = read_cutoffs(asked.arguments());
+  const Result<HaltedGroupCutoffs> cutoffs = read_cutoffs(asked.arguments());
   if (!cutoffs.ok()) {
     return asked.usage_error(cutoffs.status().message());
   }
@@ -90,11 +90,11 @@ ExitCode create(Session& asked) {
   if (is_survivor) {
     options.others = nullptr;
   }
-  Io io = asked.io();
+  ConsoleIo io = asked.io();
   if (path == "-" || path == "/dev/stdout") {
     io.out = io.error;
   }
-  Session session(asked.arguments(), options, "backup help create", io);
+  CommandContext session(asked.arguments(), options, "backup help create", io);
   // Survive a closed output pipe, so that the nodes can still be told to release their snapshots.
   (void)std::signal(SIGPIPE, SIG_IGN);
   const Result<BackupSummary> written =
@@ -113,9 +113,9 @@ ExitCode create(Session& asked) {
   if (!is_survivor && cutoffs->empty()) {
     (void)session.call({.method = "POST", .target = "/cluster/backups"});
   }
-  const json::object said = {{"bytes", written->bytes}, {"as_of_ms", written->at_ms}};
+  const json::object summary_json = {{"bytes", written->bytes}, {"as_of_ms", written->at_ms}};
   if (session.json()) {
-    session.print(json::serialize(said) + "\n");
+    session.print(json::serialize(summary_json) + "\n");
   } else {
     session.print("ok, " + size_text(written->bytes) + ", as of " + time_text(written->at_ms) +
                   "\n");
@@ -154,7 +154,7 @@ Result<Archiver::Options> read_follow_options(const Arguments& arguments) {
 
 // Runs the archiver. SIGINT and SIGTERM only set a flag, so that the archiver can finish its
 // current step and sync its files before it exits.
-ExitCode follow(Session& session) {
+ExitCode follow(CommandContext& session) {
   const Result<Archiver::Options> options = read_follow_options(session.arguments());
   if (!options.ok()) {
     return session.usage_error(options.status().message());
@@ -170,9 +170,9 @@ ExitCode follow(Session& session) {
   return ExitCode::kDone;
 }
 
-ExitCode forget(Session& session) {
+ExitCode forget(CommandContext& session) {
   const std::string& name = session.arguments().words[0];
-  const Result<client::Answer> answer = session.call(
+  const Result<client::HttpResponse> answer = session.call(
       {.method = "DELETE", .target = "/cluster/backup/archives/" + percent_encode(name)});
   if (answer.status().code() == Code::kNotFound) {
     return session.fail(answer.status().saying(
@@ -185,10 +185,10 @@ ExitCode forget(Session& session) {
 
 // ---- verify ------------------------------------------------------------------------------------
 
-void print_range(Session& session, uint64_t from_ms, uint64_t to_ms) {
-  const json::object said = {{"from_ms", from_ms}, {"to_ms", to_ms}};
+void print_range(CommandContext& session, uint64_t from_ms, uint64_t to_ms) {
+  const json::object summary_json = {{"from_ms", from_ms}, {"to_ms", to_ms}};
   if (session.json()) {
-    session.print(json::serialize(said) + "\n");
+    session.print(json::serialize(summary_json) + "\n");
   } else if (from_ms == to_ms) {
     session.print("intact, as of " + time_text(from_ms) + "\n");
   } else {
@@ -198,7 +198,8 @@ void print_range(Session& session, uint64_t from_ms, uint64_t to_ms) {
 
 // Verifies each base backup, and the log from there to the next base backup. Prints the time ranges
 // that can be restored.
-Status verify_archive(Session& session, const std::string& path, ProgressReporter& progress) {
+Status verify_archive(CommandContext& session, const std::string& path,
+                      ProgressReporter& progress) {
   const Result<Archive> archive = Archive::open(path);
   RETURN_IF_ERROR(archive);
   Status problem;
@@ -208,7 +209,7 @@ Status verify_archive(Session& session, const std::string& path, ProgressReporte
   std::map<uint64_t, RestorePlan> plans;
   for (const auto& [number, base] : archive->bases) {
     Result<RestorePlan> plan =
-        RestorePlan::of_base(base, RestorePlan::ReadDepth::kVerify, progress);
+        RestorePlan::of_base(base, RestorePlan::BodyReadMode::kVerify, progress);
     if (problem.ok()) {
       problem = plan.status();
     }
@@ -228,7 +229,7 @@ Status verify_archive(Session& session, const std::string& path, ProgressReporte
       until_ms = std::next(at)->second.as_of_ms();
     }
     const Status status =
-        plan.extend(*archive, at->first, until_ms, RestorePlan::ReadDepth::kVerify, progress);
+        plan.extend(*archive, at->first, until_ms, RestorePlan::BodyReadMode::kVerify, progress);
     // The log should reach the next base backup without a gap. kPreconditionFailed does not mean
     // that entries were lost, only that the archiver has not yet copied the log up to the time of
     // the next base backup.
@@ -244,7 +245,7 @@ Status verify_archive(Session& session, const std::string& path, ProgressReporte
   return problem;
 }
 
-ExitCode verify(Session& session) {
+ExitCode verify(CommandContext& session) {
   const std::string& path = session.arguments().words[0];
   ProgressReporter progress(&session.io());
   std::error_code ignored;
@@ -257,7 +258,7 @@ ExitCode verify(Session& session) {
     return ExitCode::kDone;
   }
   const Result<RestorePlan> plan =
-      RestorePlan::of_base(path, RestorePlan::ReadDepth::kVerify, progress);
+      RestorePlan::of_base(path, RestorePlan::BodyReadMode::kVerify, progress);
   progress.clear();
   if (!plan.ok()) {
     return session.fail(plan.status());
@@ -268,14 +269,14 @@ ExitCode verify(Session& session) {
 
 // ---- the command table --------------------------------------------------------------------------
 
-constexpr Flag kCreateFlags[] = {
+constexpr FlagSpec kCreateFlags[] = {
     {"--survivor", "", "copy the data of one node after a majority was lost for good"},
     {"--before", "NUMBER,...", "save a halted group as it was before this command"}};
-constexpr Flag kFollowFlags[] = {
+constexpr FlagSpec kFollowFlags[] = {
     {"--once", "", "exit when the archive is up to date"},
     {"--base-every", "TIME", "how often to start a new base backup (default: 24h)"},
     {"--keep", "TIME", "retention period, such as 7d; older data is deleted"}};
-constexpr Flag kRestoreFlags[] = {
+constexpr FlagSpec kRestoreFlags[] = {
     {"--at", "TIME|REVISION", "restore an archive to this point in time (default: the latest)"},
     {"--keyspace", "NAME", "restore only this keyspace"},
     {"--prefix", "PREFIX", "restore only missing keys with this prefix"},
@@ -338,7 +339,7 @@ const Command kCommands[] = {
 
 std::span<const Command> backup_commands() { return kCommands; }
 
-ExitCode backup_main(const std::vector<std::string>& words, Io& io) {
+ExitCode backup_main(const std::vector<std::string>& words, ConsoleIo& io) {
   constexpr std::string_view kIntro =
       "Backups of a running cluster: one file with checksums, or an archive of every change.";
   // "quorate backup FILE" is short for "quorate backup create FILE". In the short form, FILE must
@@ -354,7 +355,7 @@ ExitCode backup_main(const std::vector<std::string>& words, Io& io) {
   return run_command("backup", kIntro, kCommands, whole, io);
 }
 
-ExitCode restore_main(const std::vector<std::string>& words, Io& io) {
+ExitCode restore_main(const std::vector<std::string>& words, ConsoleIo& io) {
   std::vector<std::string> whole = {"restore"};
   whole.insert(whole.end(), words.begin(), words.end());
   if (!words.empty() && words[0] == "help") {

@@ -6,12 +6,12 @@
 #include <string>
 #include <vector>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
 [[nodiscard]] std::span<const Command> backup_commands();
-[[nodiscard]] ExitCode backup_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] ExitCode restore_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode backup_main(const std::vector<std::string>& words, ConsoleIo& io);
+[[nodiscard]] ExitCode restore_main(const std::vector<std::string>& words, ConsoleIo& io);
 
 }  // namespace quorate::cli

@@ -33,7 +33,7 @@ std::string encode_header(const FileHeader& header) {
   body["partitions"] = header.partitions;
   body["timeline"] = header.timeline;
   json::array snapshots;
-  for (const FileHeader::Snapshot& snapshot : header.snapshots) {
+  for (const FileHeader::SnapshotExtent& snapshot : header.snapshots) {
     snapshots.push_back(json::object{{"index", snapshot.index}, {"bytes", snapshot.bytes}});
   }
   body["snapshots"] = std::move(snapshots);
@@ -43,7 +43,7 @@ std::string encode_header(const FileHeader& header) {
 FileHeader decode_header(std::string_view text) {
   const json::object body = parse_object(text);
   FileHeader header{get_bytes(body, "cluster"), get_number(body, "partitions"),
-                    get_number(body, "timeline"), Position::from_json(body)};
+                    get_number(body, "timeline"), ClusterLogPosition::from_json(body)};
   for (const json::value& each : get_list(body, "snapshots")) {
     const json::object snapshot = each.is_object() ? each.get_object() : json::object();
     header.snapshots.push_back({get_number(snapshot, "index"), get_number(snapshot, "bytes")});
@@ -53,15 +53,15 @@ FileHeader decode_header(std::string_view text) {
 
 }  // namespace
 
-Position Position::from_json(const json::object& json) {
-  Position position{get_number(json, "at_ms")};
+ClusterLogPosition ClusterLogPosition::from_json(const json::object& json) {
+  ClusterLogPosition position{get_number(json, "at_ms")};
   for (const json::value& index : get_list(json, "indexes")) {
     position.indexes.push_back(index.is_int64() ? static_cast<uint64_t>(index.get_int64()) : 0);
   }
   return position;
 }
 
-json::object Position::to_json() const {
+json::object ClusterLogPosition::to_json() const {
   return {{"at_ms", at_ms}, {"indexes", json::array(indexes.begin(), indexes.end())}};
 }
 
@@ -198,7 +198,7 @@ Status BlockReader::read_header() {
                                                  ": use the release that wrote it");
   }
   seed_ = reader.u32();
-  const Result<std::optional<Block>> first = next(ReadDepth::kDecompress);
+  const Result<std::optional<Block>> first = next(BodyReadMode::kDecompress);
   RETURN_IF_ERROR(first);
   if (!first->has_value() || (*first)->kind != BlockKind::kHeader) {
     return damaged();
@@ -216,7 +216,7 @@ Result<std::string> BlockReader::read(size_t bytes) {
   return buffer;
 }
 
-Result<std::optional<Block>> BlockReader::next(ReadDepth depth) {
+Result<std::optional<Block>> BlockReader::next(BodyReadMode depth) {
   block_offset_ = offset_;
   if (std::ungetc(std::fgetc(file_.get()), file_.get()) == EOF) {
     if (std::ferror(file_.get()) != 0) {
@@ -237,9 +237,9 @@ Result<std::optional<Block>> BlockReader::next(ReadDepth depth) {
     return damaged();
   }
   if (block.kind == BlockKind::kMark) {
-    depth = ReadDepth::kDecompress;
+    depth = BodyReadMode::kDecompress;
   }
-  if (depth == ReadDepth::kSkip) {
+  if (depth == BodyReadMode::kSkip) {
     RETURN_IF_ERROR(seek(offset_ + packed_bytes - 1));
     RETURN_IF_ERROR(read(1));  // a seek also succeeds beyond the end of the file
     return std::optional(std::move(block));
@@ -248,7 +248,7 @@ Result<std::optional<Block>> BlockReader::next(ReadDepth depth) {
   if (!packed.ok() || crc32c(*packed) != packed_crc) {
     return damaged();
   }
-  if (depth == ReadDepth::kDecompress) {
+  if (depth == BodyReadMode::kDecompress) {
     block.body.resize(body_bytes);
     if (ZSTD_decompress(block.body.data(), body_bytes, packed->data(), packed_bytes) !=
         body_bytes) {

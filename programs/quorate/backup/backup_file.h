@@ -21,20 +21,20 @@ inline constexpr uint32_t kBackupFormat = 5;
 
 // One log index per group. Every write acknowledged before the time `at_ms` is at or before the
 // index of its group.
-struct Position {
+struct ClusterLogPosition {
   uint64_t at_ms = 0;
   std::vector<uint64_t> indexes = {};  // by group, beginning with the meta group
   // The nodes that could not be asked about the cutoff of a halted group. No file stores this.
   std::vector<std::string> unchecked = {};
 
-  [[nodiscard]] static Position from_json(const boost::json::object& json);
+  [[nodiscard]] static ClusterLogPosition from_json(const boost::json::object& json);
   [[nodiscard]] boost::json::object to_json() const;
 };
 
 // The first block of every file. The fields `position` and `snapshots` are only used in backups,
 // and are empty in log files.
 struct FileHeader {
-  struct Snapshot {
+  struct SnapshotExtent {
     uint64_t index = 0;  // zero if the group has no snapshot, and its log begins at index 1
     uint64_t bytes = 0;
   };
@@ -43,15 +43,15 @@ struct FileHeader {
   // Archive files with the same timeline form a log without gaps. A new timeline begins when log
   // entries are lost.
   uint64_t timeline = 0;
-  Position position = {};
-  std::vector<Snapshot> snapshots = {};  // by group
+  ClusterLogPosition position = {};
+  std::vector<SnapshotExtent> snapshots = {};  // by group
 };
 
 enum class BlockKind : char {
   kHeader = 'H',
   kSnapshot = 'S',  // the bytes of a group's snapshot from `position` on
   kLog = 'L',       // `count` log entries of a group, from the index `position` on
-  kMark = 'M',      // in a log file: a Position that the archive has reached
+  kMark = 'M',      // in a log file: a ClusterLogPosition that the archive has reached
   kEnd = 'E',
 };
 
@@ -109,16 +109,16 @@ class BlockWriter {
 class BlockReader {
  public:
   // Says how much of a block's body next() reads.
-  enum class ReadDepth : uint8_t { kSkip, kVerify, kDecompress };
+  enum class BodyReadMode : uint8_t { kSkip, kVerify, kDecompress };
 
-  // Opens a file and reads its header. The path "-" means standard input, where ReadDepth::kSkip
+  // Opens a file and reads its header. The path "-" means standard input, where BodyReadMode::kSkip
   // and seek() cannot be used.
   [[nodiscard]] static Result<BlockReader> open(const std::string& path);
 
   // Returns the next block, or nullopt at the end of the file. `depth` says whether the body is
   // skipped, only verified, or decompressed. The body of a kMark block (a log position that the
   // archive has reached) is always read.
-  [[nodiscard]] Result<std::optional<Block>> next(ReadDepth depth);
+  [[nodiscard]] Result<std::optional<Block>> next(BodyReadMode depth);
   [[nodiscard]] Status seek(uint64_t offset);
   [[nodiscard]] uint64_t offset() const { return offset_; }
   [[nodiscard]] const FileHeader& header() const { return header_; }

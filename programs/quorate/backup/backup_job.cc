@@ -7,7 +7,8 @@
 
 namespace quorate::cli {
 
-Result<FileHeader> ask_position(Session& session, bool is_survivor, const Cutoffs& cutoffs) {
+Result<FileHeader> ask_position(CommandContext& session, bool is_survivor,
+                                const HaltedGroupCutoffs& cutoffs) {
   UrlBuilder target("/cluster/backup/position");
   if (is_survivor) {
     target.add("survivor", "true");
@@ -22,12 +23,12 @@ Result<FileHeader> ask_position(Session& session, bool is_survivor, const Cutoff
   if (!halted.empty()) {
     target.add("before", halted);
   }
-  const Result<client::Answer> answer = session.call({.target = target.text()});
+  const Result<client::HttpResponse> answer = session.call({.target = target.text()});
   RETURN_IF_ERROR(answer);
   const boost::json::object body = object_of(answer);
   FileHeader header{.cluster = get_bytes(body, "cluster"),
                     .partitions = get_number(body, "partitions"),
-                    .position = Position::from_json(body)};
+                    .position = ClusterLogPosition::from_json(body)};
   if (header.position.indexes.empty()) {
     return Status(Code::kInternal, "the response does not contain the cluster's log indexes");
   }
@@ -37,10 +38,10 @@ Result<FileHeader> ask_position(Session& session, bool is_survivor, const Cutoff
   return header;
 }
 
-Result<LogPage> ask_log(Session& session, UrlBuilder target, uint32_t group, uint64_t after,
+Result<LogPage> ask_log(CommandContext& session, UrlBuilder target, uint32_t group, uint64_t after,
                         uint64_t through) {
   target.add("after", std::to_string(after)).add("through", std::to_string(through));
-  Result<client::Answer> answer = session.call({.target = target.text()});
+  Result<client::HttpResponse> answer = session.call({.target = target.text()});
   RETURN_IF_ERROR(answer);
   const Result<std::vector<LogEntry>> entries = decode_entries(answer->body);
   RETURN_IF_ERROR(entries);
@@ -90,7 +91,7 @@ Result<bool> BackupJob::step() {
     phase_ = Phase::kLog;
   } else if (phase_ == Phase::kLog) {
     uint64_t bytes = 0;
-    for (const FileHeader::Snapshot& snapshot : header_.snapshots) {
+    for (const FileHeader::SnapshotExtent& snapshot : header_.snapshots) {
       bytes += snapshot.bytes;
     }
     progress_.begin("copying snapshots", bytes);
@@ -136,7 +137,8 @@ UrlBuilder BackupJob::target_of_group(std::string_view step, uint32_t group) con
 Status BackupJob::open_snapshot() {
   constexpr uint64_t kPauseMillisMax = 50;
   const UrlBuilder target = target_of_group("open", group_);
-  const Result<client::Answer> answer = session_.call({.method = "POST", .target = target.text()});
+  const Result<client::HttpResponse> answer =
+      session_.call({.method = "POST", .target = target.text()});
   RETURN_IF_ERROR(answer);
   const boost::json::object opened = object_of(answer);
   nodes_[group_] = get_number(opened, "node");
@@ -186,7 +188,7 @@ Status BackupJob::copy_snapshot() {
     next_group();
     return Status::success();
   }
-  Result<client::Answer> piece = session_.call(
+  Result<client::HttpResponse> piece = session_.call(
       {.target =
            target_of_group("snapshot", group_).add("offset", std::to_string(copied_)).text()});
   RETURN_IF_ERROR(piece);

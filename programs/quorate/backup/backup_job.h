@@ -14,8 +14,8 @@
 #include <string>
 #include <vector>
 
+#include "cli/command_context.h"
 #include "cli/requests.h"
-#include "cli/session.h"
 #include "programs/quorate/backup/backup_file.h"
 #include "programs/quorate/backup/progress.h"
 #include "state/command_id.h"
@@ -23,12 +23,12 @@
 namespace quorate::cli {
 
 // For each halted group, the command before which its backup ends.
-using Cutoffs = std::map<uint32_t, state::CommandId>;
+using HaltedGroupCutoffs = std::map<uint32_t, state::CommandId>;
 
 // Returns the cluster's identity, its number of partitions, and the current log index of each
 // group. For a group in `cutoffs`, the index is that of the command.
-[[nodiscard]] Result<FileHeader> ask_position(Session& session, bool is_survivor = false,
-                                              const Cutoffs& cutoffs = {});
+[[nodiscard]] Result<FileHeader> ask_position(CommandContext& session, bool is_survivor = false,
+                                              const HaltedGroupCutoffs& cutoffs = {});
 
 // A batch of log entries received from a node, and the timestamp of the last one.
 struct LogPage {
@@ -37,7 +37,7 @@ struct LogPage {
 };
 // Fetches one page of a group's log entries, from the index range (after, through]. `target` is the
 // path /cluster/backup/log with any further parameters.
-[[nodiscard]] Result<LogPage> ask_log(Session& session, UrlBuilder target, uint32_t group,
+[[nodiscard]] Result<LogPage> ask_log(CommandContext& session, UrlBuilder target, uint32_t group,
                                       uint64_t after, uint64_t through);
 
 class BackupJob {
@@ -45,10 +45,11 @@ class BackupJob {
   struct Options {
     bool is_survivor = false;  // copy the files of one node, which has lost its majority
     uint64_t timeline = 0;
-    Cutoffs cutoffs = {};
+    HaltedGroupCutoffs cutoffs = {};
   };
 
-  BackupJob(Session& session, BlockWriter file, const Options& options, ProgressReporter& progress)
+  BackupJob(CommandContext& session, BlockWriter file, const Options& options,
+            ProgressReporter& progress)
       : session_(session), file_(std::move(file)), options_(options), progress_(progress) {}
   // Tells the nodes to release the snapshots.
   ~BackupJob();
@@ -76,7 +77,7 @@ class BackupJob {
     copied_ = 0;
   }
 
-  Session& session_;
+  CommandContext& session_;
   BlockWriter file_;
   const Options options_;
   ProgressReporter& progress_;

@@ -16,7 +16,7 @@
 #include "kv/state.h"
 #include "meta/state.h"
 #include "redis/command.h"
-#include "service/cache/regions.h"
+#include "service/cache/region_catalog.h"
 #include "service/queue/partition_router.h"
 #include "service/queue/state.h"
 #include "service/stream/state.h"
@@ -39,9 +39,9 @@ typename V::Answer query_of(const M& machine, const V& query, Stamp now) {
 // Runs Redis commands on a group that was rebuilt from the backup, so that read_keys() can read it
 // like a server. The commands are applied as log entries, because a query has a limit on its work
 // that a large key could exceed.
-class RebuiltPeer final : public Peer {
+class RebuiltGroupEndpoint final : public RedisEndpoint {
  public:
-  RebuiltPeer(RebuiltState& group, kv::KeyspaceId keyspace, Stamp now)
+  RebuiltGroupEndpoint(RebuiltState& group, kv::KeyspaceId keyspace, Stamp now)
       : group_(group), keyspace_(keyspace), now_(now) {}
 
   Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
@@ -60,7 +60,7 @@ class RebuiltPeer final : public Peer {
       if (const auto* const status = std::get_if<Status>(&answer)) {
         return *status;
       }
-      std::string_view reply = std::get<kv::BatchResult>(answer).replies;
+      std::string_view reply = std::get<kv::RedisBatchResult>(answer).replies;
       if (!kv::take_reply(reply, replies.emplace_back())) {
         return Status(Code::kInternal, command.front() + " cannot read a backup");
       }
@@ -91,11 +91,11 @@ const std::string& tag_in_slot_of(std::string_view key) {
   return kTags[slot_of(key)];
 }
 
-// Counts how many keys an AtomicWriter has stored, and how many it has skipped because a client
+// Counts how many keys an AtomicKeyWriter has stored, and how many it has skipped because a client
 // created a key of the same name during the restore.
-class KeyCounter final : public Peer {
+class KeyCountingEndpoint final : public RedisEndpoint {
  public:
-  explicit KeyCounter(Peer& target) : target_(target) {}
+  explicit KeyCountingEndpoint(RedisEndpoint& target) : target_(target) {}
 
   Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
     Result<std::vector<ReplyTree>> replies = target_.run(commands);
@@ -117,7 +117,7 @@ class KeyCounter final : public Peer {
   [[nodiscard]] uint64_t kept() const { return kept_; }
 
  private:
-  Peer& target_;
+  RedisEndpoint& target_;
   uint64_t stored_ = 0;
   uint64_t kept_ = 0;
 };
@@ -126,12 +126,12 @@ constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit 
 constexpr int64_t kTemporaryTtlMillis = 24 * 3'600'000;
 constexpr int64_t kRemainderTtlMillis = 3'600'000;
 
-// AtomicWriter builds each collection under a temporary key, which must expire if the restore is
+// AtomicKeyWriter builds each collection under a temporary key, which must expire if the restore is
 // killed. If that key is evicted meanwhile, the next command recreates it without a TTL. So
-// RemainderExpirer appends to each request a PEXPIRE NX for every temporary key that it writes.
-class RemainderExpirer final : public Peer {
+// StagedKeyExpirer appends to each request a PEXPIRE NX for every temporary key that it writes.
+class StagedKeyExpirer final : public RedisEndpoint {
  public:
-  explicit RemainderExpirer(Peer& target) : target_(target) {}
+  explicit StagedKeyExpirer(RedisEndpoint& target) : target_(target) {}
 
   Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
     std::set<std::string> keys;
@@ -151,20 +151,21 @@ class RemainderExpirer final : public Peer {
   }
 
  private:
-  Peer& target_;
+  RedisEndpoint& target_;
 };
 
-// AtomicWriter: writes keys into a cluster that may be in use, so that each appears as a whole or
+// Writes keys into a cluster that may be in use, so that each appears as a whole or
 // not at all. A collection is built under a temporary name, and then renamed.
 //
 // The temporary key gets a long TTL once, when it is created, so that it expires if the restore is
 // interrupted. If the key lacks that TTL at the end, it was evicted and recreated meanwhile, and is
 // incomplete.
-class AtomicWriter final : public KeySink {
+class AtomicKeyWriter final : public KeySink {
  public:
   // `shift_millis` is added to all expiry times. With --shift-ttls it is the age of the backup, so
   // that each key gets the TTL that it had left then.
-  AtomicWriter(Peer& target, bool keeps_existing, int64_t shift_millis, ProgressReporter& progress)
+  AtomicKeyWriter(RedisEndpoint& target, bool keeps_existing, int64_t shift_millis,
+                  ProgressReporter& progress)
       : target_(target),
         expirer_(target),
         writer_(expirer_),
@@ -339,8 +340,8 @@ class AtomicWriter final : public KeySink {
     return Status::success();
   }
 
-  Peer& target_;
-  RemainderExpirer expirer_;
+  RedisEndpoint& target_;
+  StagedKeyExpirer expirer_;
   KeyWriter writer_;
   const bool keeps_existing_;
   const int64_t shift_millis_;
@@ -351,8 +352,9 @@ class AtomicWriter final : public KeySink {
 
 class LogicalRestorer {
  public:
-  LogicalRestorer(Session& session, const RestorePlan& plan, const CopyOptions& options,
-                  ProgressReporter& progress, RestoreCounts& restored)
+  LogicalRestorer(CommandContext& session, const RestorePlan& plan,
+                  const LogicalRestoreOptions& options, ProgressReporter& progress,
+                  RestoreCounts& restored)
       : session_(session),
         plan_(plan),
         options_(options),
@@ -371,7 +373,7 @@ class LogicalRestorer {
   Status change_keyspace(const std::string& name, const boost::json::object& settings);
   Status copy_group(uint32_t number);
   Status copy_keys(RebuiltState& group, const kv::Keyspace& keyspace);
-  Status copy_page(Peer& source, const std::string& keyspace, Strings keys);
+  Status copy_page(RedisEndpoint& source, const std::string& keyspace, Strings keys);
   Status copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace);
   Status copy_queue(const queue::State& queues, const std::string& name);
   [[nodiscard]] queue::Restore restore_of(const queue::ExportPage& page, uint64_t partitions) const;
@@ -379,9 +381,9 @@ class LogicalRestorer {
   Status copy_caches(const meta::State& catalogue);
   Status finish();
 
-  Session& session_;
+  CommandContext& session_;
   const RestorePlan& plan_;
-  const CopyOptions& options_;
+  const LogicalRestoreOptions& options_;
   ProgressReporter& progress_;
   RestoreCounts& restored_;
   const Stamp then_;  // the moment of the backup
@@ -440,7 +442,7 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
   }
   for (const kv::Keyspace& parent : parents) {
     keyspaces_.push_back(parent);
-    for (redis::Db db = 1; db < redis::kDatabases; ++db) {
+    for (redis::DbIndex db = 1; db < redis::kDatabases; ++db) {
       keyspaces_.push_back({.name = kv::name_of_database(db, parent.name),
                             .id = kv::keyspace_of(parent.id, db),
                             .partitions = parent.partitions});
@@ -485,7 +487,7 @@ Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
   if (status.code() != Code::kAlreadyExists) {
     return status;
   }
-  const Result<client::Answer> there =
+  const Result<client::HttpResponse> there =
       session_.call({.target = "/v1/keyspaces/" + percent_encode(keyspace.name)});
   if (get_number(object_of(there), "keys_max") + get_number(object_of(there), "bytes_max") != 0) {
     keyspace.settings.keys_max = keyspace.settings.bytes_max = 0;
@@ -548,7 +550,7 @@ Status LogicalRestorer::copy_group(uint32_t number) {
 }
 
 Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keyspace) {
-  RebuiltPeer source(group, keyspace.id, now_);
+  RebuiltGroupEndpoint source(group, keyspace.id, now_);
   std::string begin = options_.prefix.value_or("");
   const std::string end = kv::prefix_end(begin);
   for (bool has_more = true; has_more;) {
@@ -573,17 +575,18 @@ Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keysp
   return Status::success();
 }
 
-Status LogicalRestorer::copy_page(Peer& source, const std::string& keyspace, Strings keys) {
-  KeyspacePeer target(session_, keyspace);
+Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keyspace,
+                                  Strings keys) {
+  KeyspaceEndpoint target(session_, keyspace);
   if (options_.keeps_existing) {
     const Result<Strings> kept = existing_keys(target, keys);
     RETURN_IF_ERROR(kept);
     restored_.kept += std::erase_if(
         keys, [&](const std::string& key) { return std::ranges::binary_search(*kept, key); });
   }
-  KeyCounter counter(target);
-  AtomicWriter writer(counter, options_.keeps_existing,
-                      options_.shifts_ttls ? (wall_time() - then_).millis() : 0, progress_);
+  KeyCountingEndpoint counter(target);
+  AtomicKeyWriter writer(counter, options_.keeps_existing,
+                         options_.shifts_ttls ? (wall_time() - then_).millis() : 0, progress_);
   Status status = read_keys(source, keys, writer);
   if (status.ok()) {
     status = writer.finish();
@@ -622,12 +625,12 @@ Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& ke
     return Status::success();
   }
   const std::string prefix = redis::meta_rows_prefix(keyspace.id.value());
-  const std::string settings = prefix + static_cast<char>(redis::MetaRows::kSettings);
-  const std::string scripts = prefix + static_cast<char>(redis::MetaRows::kScripts) + 's';
+  const std::string settings = prefix + static_cast<char>(redis::MetaRowKind::kSettings);
+  const std::string scripts = prefix + static_cast<char>(redis::MetaRowKind::kScripts) + 's';
   // Only scripts from SCRIPT LOAD are copied. The first 8 bytes of a script's record give its
   // position in the eviction order, and are zero for such a script (redis/scripts.cc).
   const std::string no_age(sizeof(uint64_t), '\0');
-  KeyspacePeer target(session_, keyspace.name);
+  KeyspaceEndpoint target(session_, keyspace.name);
   for (auto at = keys.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
     const std::string value(at.record());
@@ -638,7 +641,7 @@ Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& ke
       RETURN_IF_ERROR(target.ask({"SCRIPT", "LOAD", value.substr(no_age.size())}));
     }
   }
-  RebuiltPeer source(group, keyspace.id, now_);
+  RebuiltGroupEndpoint source(group, keyspace.id, now_);
   const auto libraries = libraries_of(source);
   RETURN_IF_ERROR(libraries);
   for (const auto& [library, code] : *libraries) {
@@ -672,7 +675,7 @@ Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string
     // Send the messages first, and then the deduplication ids in batches. `all.through` raises the
     // queue's id counter to the newest id in the backup. It must not arrive before the messages,
     // because a message keeps its old id only if that is above the counter.
-    const std::vector<queue::Restore::Id> ids = std::exchange(all.ids, {});
+    const std::vector<queue::Restore::DedupEntry> ids = std::exchange(all.ids, {});
     Status status = ask(session_, all).status();
     for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
       const auto part =
@@ -728,7 +731,7 @@ queue::Restore LogicalRestorer::restore_of(const queue::ExportPage& page,
       restore.messages.push_back(std::move(item));
     }
   }
-  for (const queue::ExportPage::Id& id : page.ids) {
+  for (const queue::ExportPage::DedupEntry& id : page.ids) {
     const Duration left =
         std::min(span(now_, id.end), Duration::millis(limits::kQueueDedupMillisMax));
     for (uint64_t at = 0; left > Duration() && at < std::max<uint64_t>(partitions, 1); ++at) {
@@ -774,7 +777,7 @@ Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
         std::ranges::count(keyspaces_, object.name, &kv::Keyspace::name) == 0) {
       continue;
     }
-    const Result<client::Answer> there =
+    const Result<client::HttpResponse> there =
         session_.call({.target = "/v1/caches/" + percent_encode(object.name)});
     RETURN_IF_ERROR(there);
     cache::Configure configure{.region = object.name,
@@ -807,19 +810,20 @@ void list_queues(const RebuiltState& group, std::set<std::string>& names) {
   }
 }
 
-Strings selected_databases(const CopyOptions& options) {
+Strings selected_databases(const LogicalRestoreOptions& options) {
   const std::string& name = *options.keyspace;
   const bool is_one =
       options.prefix.has_value() || name == kv::kDefaultKeyspace || kv::database_named(name) != 0;
   Strings names = {name};
-  for (redis::Db db = 1; !is_one && db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 1; !is_one && db < redis::kDatabases; ++db) {
     names.push_back(kv::name_of_database(db, name));
   }
   return names;
 }
 
-Status copy_into_cluster(Session& session, const RestorePlan& plan, const CopyOptions& options,
-                         ProgressReporter& progress, RestoreCounts& restored) {
+Status copy_into_cluster(CommandContext& session, const RestorePlan& plan,
+                         const LogicalRestoreOptions& options, ProgressReporter& progress,
+                         RestoreCounts& restored) {
   const Status status = LogicalRestorer(session, plan, options, progress, restored).run();
   if (exit_of(status.code()) == ExitCode::kUnavailable) {
     // "Unavailable" would tell the user that nothing was done, but some keys may have been written.

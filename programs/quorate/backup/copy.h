@@ -11,12 +11,12 @@
 #include <string>
 #include <vector>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 #include "programs/quorate/backup/plan.h"
 
 namespace quorate::cli {
 
-struct CopyOptions {
+struct LogicalRestoreOptions {
   std::optional<std::string> keyspace = {};  // copy only the keys of this keyspace
   std::optional<std::string> prefix = {};    // copy only the keys with this prefix, and no settings
   bool keeps_existing = false;
@@ -41,13 +41,13 @@ struct RestoreCounts {
 
 // Returns the Redis databases that `options.keyspace` selects. Unless `options.prefix` is set, the
 // name of a keyspace selects all 16 of its databases.
-[[nodiscard]] std::vector<std::string> selected_databases(const CopyOptions& options);
+[[nodiscard]] std::vector<std::string> selected_databases(const LogicalRestoreOptions& options);
 
 // Adds the names of a group's queues to `names`.
 void list_queues(const RebuiltState& group, std::set<std::string>& names);
 
-[[nodiscard]] Status copy_into_cluster(Session& session, const RestorePlan& plan,
-                                       const CopyOptions& options, ProgressReporter& progress,
-                                       RestoreCounts& restored);
+[[nodiscard]] Status copy_into_cluster(CommandContext& session, const RestorePlan& plan,
+                                       const LogicalRestoreOptions& options,
+                                       ProgressReporter& progress, RestoreCounts& restored);
 
 }  // namespace quorate::cli

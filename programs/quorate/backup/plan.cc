@@ -29,10 +29,10 @@ uint64_t revision_of(const RebuiltState& rebuilt) {
 }
 
 // A restore to a given revision may have to stop inside a log entry, which can contain several
-// commands. UntilRevision stops applying them as soon as the group has reached that revision.
-class UntilRevision final : public state::ApplyBudget {
+// commands. RevisionApplyLimit stops applying them as soon as the group has reached that revision.
+class RevisionApplyLimit final : public state::ApplyBudget {
  public:
-  UntilRevision(const RebuiltState& rebuilt, uint64_t revision)
+  RevisionApplyLimit(const RebuiltState& rebuilt, uint64_t revision)
       : rebuilt_(rebuilt), revision_(revision) {}
   bool may_go_on() override { return revision_of(rebuilt_) < revision_; }
 
@@ -98,7 +98,7 @@ Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoin
     return Status(Code::kNotFound, "no base backup found in " + path);
   }
   if (point.is_newest() && !is_archive) {
-    return of_base(path, ReadDepth::kVerify, progress);
+    return of_base(path, BodyReadMode::kVerify, progress);
   }
   if (point.revisions.empty()) {
     return make_for_time(*archive, point.at_ms, progress);
@@ -108,9 +108,10 @@ Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoin
   // past a wanted revision.
   Status status;
   for (auto base = archive->bases.rbegin(); base != archive->bases.rend(); ++base) {
-    Result<RestorePlan> plan = of_base(base->second, ReadDepth::kVerify, progress);
+    Result<RestorePlan> plan = of_base(base->second, BodyReadMode::kVerify, progress);
     RETURN_IF_ERROR(plan);
-    const Status extended = plan->extend(*archive, base->first, {}, ReadDepth::kVerify, progress);
+    const Status extended =
+        plan->extend(*archive, base->first, {}, BodyReadMode::kVerify, progress);
     status = plan->stop_at_revisions(point, keyspace, progress);
     if (status.ok()) {
       return plan;
@@ -140,14 +141,15 @@ Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
     if (file.ok() && at_ms.value_or(UINT64_MAX) < begin_ms) {
       continue;
     }
-    Result<RestorePlan> plan = of_base(base->second, ReadDepth::kVerify, progress);
+    Result<RestorePlan> plan = of_base(base->second, BodyReadMode::kVerify, progress);
     if (!plan.ok()) {
       if (failure.ok()) {
         failure = plan.status();
       }
       continue;
     }
-    const Status status = plan->extend(archive, base->first, at_ms, ReadDepth::kVerify, progress);
+    const Status status =
+        plan->extend(archive, base->first, at_ms, BodyReadMode::kVerify, progress);
     if (!status.ok()) {
       if (!failure.ok()) {
         return failure;
@@ -165,7 +167,7 @@ Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
   return begins_later(begin_ms);
 }
 
-Result<RestorePlan> RestorePlan::of_base(const std::string& path, ReadDepth depth,
+Result<RestorePlan> RestorePlan::of_base(const std::string& path, BodyReadMode depth,
                                          ProgressReporter& progress) {
   Result<BlockReader> file = BlockReader::open(path);
   RETURN_IF_ERROR(file);
@@ -176,7 +178,7 @@ Result<RestorePlan> RestorePlan::of_base(const std::string& path, ReadDepth dept
   }
   plan.files_ = {path};
   plan.end_ = header.position;
-  for (const FileHeader::Snapshot& snapshot : header.snapshots) {
+  for (const FileHeader::SnapshotExtent& snapshot : header.snapshots) {
     plan.groups_.emplace_back().last_index = snapshot.index;
   }
   std::error_code unknown;
@@ -211,7 +213,7 @@ bool RestorePlan::add_block(const Block& block, BlockLocation location) {
   if (block.group >= groups()) {
     return false;
   }
-  Group& group = groups_[block.group];
+  GroupBlocks& group = groups_[block.group];
   if (block.kind == BlockKind::kSnapshot && block.position == group.snapshot_bytes) {
     group.snapshot.push_back(location);
     group.snapshot_bytes += block.count;
@@ -231,7 +233,7 @@ bool RestorePlan::add_block(const Block& block, BlockLocation location) {
 // log file is an error only if entries are missing as a result. If the archiver was killed, its
 // last file may end in a torn write, but the next file repeats the lost entries.
 Status RestorePlan::extend(const Archive& archive, uint64_t base, std::optional<uint64_t> until_ms,
-                           ReadDepth depth, ProgressReporter& progress) {
+                           BodyReadMode depth, ProgressReporter& progress) {
   progress.begin("verifying the archive");
   const uint64_t wanted_ms = until_ms.value_or(UINT64_MAX);
   Status cause;
@@ -275,7 +277,7 @@ Status RestorePlan::extend(const Archive& archive, uint64_t base, std::optional<
 // Adds the blocks of a log file to the plan, until the plan reaches the time `until_ms`. Returns
 // kNotFound if there is a gap in the log entries.
 Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
-                                 ReadDepth depth, ProgressReporter& progress) {
+                                 BodyReadMode depth, ProgressReporter& progress) {
   Result<BlockReader> file = BlockReader::open(path);
   RETURN_IF_ERROR(file);
   const Status gap(Code::kNotFound, "log entries are missing before " + path);
@@ -296,7 +298,7 @@ Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t
       }
       continue;
     }
-    Position mark = Position::from_json(parse_object((*block)->body));
+    ClusterLogPosition mark = ClusterLogPosition::from_json(parse_object((*block)->body));
     mark.indexes.resize(groups(), UINT64_MAX);
     for (uint32_t number = 0; number < groups(); ++number) {
       if (mark.indexes[number] > groups_[number].last_index) {
@@ -349,7 +351,7 @@ Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t wanted,
   if (revision_of(*rebuilt) > wanted) {
     return Status(Code::kAlreadyExists, "the backup begins after " + name);
   }
-  Revision found{wanted};
+  TargetRevision found{wanted};
   uint64_t at_ms = 0;
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
     const bool is_before = revision_of(*rebuilt) < wanted;
@@ -381,7 +383,7 @@ Result<RebuiltState> RestorePlan::rebuild(uint32_t group, ProgressReporter& prog
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
     if (revision != revisions_.end() &&
         rebuilt->applied.value() + 1 == revision->second.exceeded_at) {
-      UntilRevision pace(*rebuilt, revision->second.wanted);
+      RevisionApplyLimit pace(*rebuilt, revision->second.wanted);
       if (pace.may_go_on()) {
         RETURN_IF_ERROR(apply_entry(entry, *rebuilt, &pace));
       }
@@ -407,7 +409,7 @@ Status RestorePlan::read_blocks(const std::vector<BlockLocation>& places,
       file.emplace(std::move(*opened));
     }
     RETURN_IF_ERROR(file->seek(places[at].offset));
-    const Result<std::optional<Block>> block = file->next(ReadDepth::kDecompress);
+    const Result<std::optional<Block>> block = file->next(BodyReadMode::kDecompress);
     if (!block.ok() || !block->has_value()) {
       return file->damaged();
     }

@@ -47,7 +47,7 @@ class RebuiltState final : private state::AnswerSink {
 
 class RestorePlan {
  public:
-  using ReadDepth = BlockReader::ReadDepth;
+  using BodyReadMode = BlockReader::BodyReadMode;
 
   // Plans a restore to `point`. `path` is a backup file or an archive directory. If `point` is a
   // bare revision such as "120", it is taken as a revision of `keyspace`.
@@ -55,14 +55,14 @@ class RestorePlan {
                                                 const std::string& keyspace,
                                                 ProgressReporter& progress);
   // Plans the restore of a single backup file, to the time when that backup was taken.
-  [[nodiscard]] static Result<RestorePlan> of_base(const std::string& path, ReadDepth depth,
+  [[nodiscard]] static Result<RestorePlan> of_base(const std::string& path, BodyReadMode depth,
                                                    ProgressReporter& progress);
   // An archive consists of base backups and the log files that follow them. Extends the plan with
   // the log files after base backup number `base`, up to the time `until_ms`, or by default to the
   // end of the archive. Returns an error if the logs end too early. The plan remains usable after
   // that error, and as_of_ms() gives the earlier time that it restores.
   [[nodiscard]] Status extend(const Archive& archive, uint64_t base,
-                              std::optional<uint64_t> until_ms, ReadDepth depth,
+                              std::optional<uint64_t> until_ms, BodyReadMode depth,
                               ProgressReporter& progress);
 
   [[nodiscard]] Result<RebuiltState> rebuild(uint32_t group, ProgressReporter& progress) const;
@@ -82,13 +82,13 @@ class RestorePlan {
     uint32_t file = 0;  // a position in files_
     uint64_t offset = 0;
   };
-  struct Group {
+  struct GroupBlocks {
     std::vector<BlockLocation> snapshot;
     std::vector<BlockLocation> log;
     uint64_t snapshot_bytes = 0;
     uint64_t last_index = 0;  // the log has no gap up to here
   };
-  struct Revision {
+  struct TargetRevision {
     uint64_t wanted = 0;
     uint64_t exceeded_at = UINT64_MAX;  // index of the first entry that exceeds `wanted`
   };
@@ -101,7 +101,7 @@ class RestorePlan {
                                                          ProgressReporter& progress);
   [[nodiscard]] bool add_block(const Block& block, BlockLocation location);
   [[nodiscard]] Status add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
-                                    ReadDepth depth, ProgressReporter& progress);
+                                    BodyReadMode depth, ProgressReporter& progress);
   [[nodiscard]] Status stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
                                          ProgressReporter& progress);
   [[nodiscard]] Result<uint64_t> find_revision(uint32_t group, uint64_t wanted,
@@ -115,10 +115,10 @@ class RestorePlan {
 
   FileHeader header_;  // the header of the base backup
   std::vector<std::string> files_;
-  std::vector<Group> groups_;
-  Position end_;                      // the replay stops at these log indexes
+  std::vector<GroupBlocks> groups_;
+  ClusterLogPosition end_;            // the replay stops at these log indexes
   std::optional<uint64_t> limit_ms_;  // if set, the replay also stops after this time
-  std::map<uint32_t, Revision> revisions_;
+  std::map<uint32_t, TargetRevision> revisions_;
 };
 
 }  // namespace quorate::cli

@@ -15,7 +15,7 @@ constexpr std::string_view kEraseLine = "\r\033[K";
 
 }  // namespace
 
-ProgressReporter::ProgressReporter(Io* io)
+ProgressReporter::ProgressReporter(ConsoleIo* io)
     : io_(io),
       is_terminal_(::isatty(STDERR_FILENO) != 0),
       next_at_(std::chrono::steady_clock::now() +

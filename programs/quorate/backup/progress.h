@@ -8,14 +8,14 @@
 #include <functional>
 #include <string>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
 class ProgressReporter {
  public:
   // Without `io`, nothing is printed.
-  explicit ProgressReporter(Io* io = nullptr);
+  explicit ProgressReporter(ConsoleIo* io = nullptr);
   ~ProgressReporter() { clear(); }
   ProgressReporter(const ProgressReporter&) = delete;
   ProgressReporter& operator=(const ProgressReporter&) = delete;
@@ -30,7 +30,7 @@ class ProgressReporter {
   std::function<void()> on_progress;
 
  private:
-  Io* const io_;
+  ConsoleIo* const io_;
   const bool is_terminal_;
   std::chrono::steady_clock::time_point next_at_;
   std::string step_;

@@ -25,7 +25,7 @@ namespace {
 // stages the images, and activates them only in commit().
 class SnapshotUploader {
  public:
-  SnapshotUploader(Session& session, ProgressReporter& progress)
+  SnapshotUploader(CommandContext& session, ProgressReporter& progress)
       : session_(session), progress_(progress) {
     progress_.on_progress = [this] { keep_alive(); };
   }
@@ -134,7 +134,7 @@ class SnapshotUploader {
     }
   }
 
-  Session& session_;
+  CommandContext& session_;
   ProgressReporter& progress_;
   const uint64_t id_ = random_id();
   std::map<uint32_t, UploadedImage>
@@ -164,11 +164,11 @@ uint64_t cancel_jobs(RebuiltState& group) {
 // group that it will replace. Even an empty cluster may have had writes, and may have watchers,
 // subscribers and blocked clients. These clients must never see the revision decrease. The jump
 // also tells them that they have missed changes.
-Status raise_revision(Session& session, uint32_t number, RebuiltState& group) {
+Status raise_revision(CommandContext& session, uint32_t number, RebuiltState& group) {
   // Skip many revisions, so that the live group cannot catch up during the restore. Even while it
   // stays empty, every PUBLISH raises its revision.
   constexpr uint64_t kRevisionsSkipped = 100'000'000;
-  const Result<client::Answer> answer =
+  const Result<client::HttpResponse> answer =
       session.call({.target = "/cluster/restore/revision?group=" + std::to_string(number)});
   RETURN_IF_ERROR(answer);
   // Until its first command, a group shares one empty state machine with all other groups. Apply a
@@ -230,8 +230,9 @@ void count_keys(RebuiltState& group, ProgressReporter& progress, RestoreCounts& 
 
 // Installs the complete state (image) of each group. Fails with kAlreadyExists if the cluster is
 // not empty.
-Status install_all(Session& session, const RestorePlan& plan, const CopyOptions& options,
-                   ProgressReporter& progress, RestoreCounts& restored) {
+Status install_all(CommandContext& session, const RestorePlan& plan,
+                   const LogicalRestoreOptions& options, ProgressReporter& progress,
+                   RestoreCounts& restored) {
   SnapshotUploader installer(session, progress);
   for (uint32_t group = 0; group < plan.groups(); ++group) {
     RETURN_IF_ERROR(installer.begin(group, false));
@@ -255,7 +256,7 @@ Status install_all(Session& session, const RestorePlan& plan, const CopyOptions&
 }
 
 // Fails with kAlreadyExists if one of the data groups is not empty.
-Status check_groups_empty(Session& session, uint32_t groups, ProgressReporter& progress) {
+Status check_groups_empty(CommandContext& session, uint32_t groups, ProgressReporter& progress) {
   SnapshotUploader installer(session, progress);
   for (uint32_t group = 1; group < groups; ++group) {
     RETURN_IF_ERROR(installer.begin(group, false));
@@ -267,8 +268,8 @@ Status check_groups_empty(Session& session, uint32_t groups, ProgressReporter& p
 // the target cluster issue larger fencing tokens than the original cluster did. Also restores the
 // user accounts, but only if the whole backup is restored and the target is not the original
 // cluster.
-Status prepare_copy(Session& session, const RestorePlan& plan, const CopyOptions& options,
-                    ProgressReporter& progress) {
+Status prepare_copy(CommandContext& session, const RestorePlan& plan,
+                    const LogicalRestoreOptions& options, ProgressReporter& progress) {
   SnapshotUploader installer(session, progress);
   const bool has_users = !options.is_same_cluster && !options.keyspace.has_value();
   for (uint32_t group = has_users ? 0 : 1; group <= options.target_groups; ++group) {
@@ -287,8 +288,8 @@ Status not_empty(const std::string& what) {
                     "all keys and overwrite their current values, use --force");
 }
 
-Status check_empty(Session& session, const std::string& keyspace) {
-  const Result<client::Answer> there =
+Status check_empty(CommandContext& session, const std::string& keyspace) {
+  const Result<client::HttpResponse> there =
       session.call({.target = "/v1/keyspaces/" + percent_encode(keyspace)});
   if (there.status().code() == Code::kNotFound) {
     return Status::success();
@@ -302,7 +303,7 @@ Status check_empty(Session& session, const std::string& keyspace) {
 
 // Returns why the backup must be restored key by key, or an empty string if the state of each group
 // can be installed as a whole.
-std::string why_copied(const FileHeader& backup, const CopyOptions& options) {
+std::string why_copied(const FileHeader& backup, const LogicalRestoreOptions& options) {
   if (backup.position.indexes.size() != options.target_groups + 1 ||
       backup.partitions != options.target_partitions) {
     return "the backup has cluster.groups = " + std::to_string(backup.position.indexes.size() - 1) +
@@ -318,8 +319,9 @@ std::string why_copied(const FileHeader& backup, const CopyOptions& options) {
   return "--no-queues was given";
 }
 
-Status restore_all(Session& session, const RestorePlan& plan, const CopyOptions& options,
-                   ProgressReporter& progress, RestoreCounts& restored) {
+Status restore_all(CommandContext& session, const RestorePlan& plan,
+                   const LogicalRestoreOptions& options, ProgressReporter& progress,
+                   RestoreCounts& restored) {
   const uint32_t groups = options.target_groups + 1;
   std::string why = why_copied(plan.header(), options);
   Status status;
@@ -347,7 +349,7 @@ Status restore_all(Session& session, const RestorePlan& plan, const CopyOptions&
   return copy_into_cluster(session, plan, options, progress, restored);
 }
 
-Status restore_plan(Session& session, const RestorePlan& plan, CopyOptions options,
+Status restore_plan(CommandContext& session, const RestorePlan& plan, LogicalRestoreOptions options,
                     ProgressReporter& progress, RestoreCounts& restored) {
   constexpr uint64_t kClocksDifferMillis = 1'000;
   const Result<FileHeader> cluster = ask_position(session);
@@ -432,13 +434,14 @@ std::string summary_of(const RestorePlan& plan, const RestoreCounts& restored) {
 
 }  // namespace
 
-ExitCode restore(Session& session) {
+ExitCode restore(CommandContext& session) {
   const Arguments& arguments = session.arguments();
-  CopyOptions options{.keyspace = arguments.value("--keyspace"),
-                      .prefix = arguments.value("--prefix"),
-                      .keeps_existing = arguments.has("--prefix") && !arguments.has("--force"),
-                      .shifts_ttls = arguments.has("--shift-ttls"),
-                      .has_queues = !arguments.has("--no-queues")};
+  LogicalRestoreOptions options{
+      .keyspace = arguments.value("--keyspace"),
+      .prefix = arguments.value("--prefix"),
+      .keeps_existing = arguments.has("--prefix") && !arguments.has("--force"),
+      .shifts_ttls = arguments.has("--shift-ttls"),
+      .has_queues = !arguments.has("--no-queues")};
   const std::string keyspace = options.keyspace.value_or(std::string(kv::kDefaultKeyspace));
   if (options.prefix.has_value()) {
     options.keyspace = keyspace;
@@ -467,10 +470,11 @@ ExitCode restore(Session& session) {
     session.tell_done("stored", restored.keys);
     return session.fail(status);
   }
-  const boost::json::object said = {
+  const boost::json::object summary_json = {
       {"stored", restored.keys},          {"kept", restored.kept}, {"expired", restored.expired},
       {"queues", restored.queues.size()}, {"jobs", restored.jobs}, {"as_of_ms", plan->as_of_ms()}};
-  session.print(session.json() ? boost::json::serialize(said) + "\n" : summary_of(*plan, restored));
+  session.print(session.json() ? boost::json::serialize(summary_json) + "\n"
+                               : summary_of(*plan, restored));
   return ExitCode::kDone;
 }
 

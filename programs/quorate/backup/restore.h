@@ -5,10 +5,10 @@
 // (copy.h).
 #pragma once
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
-[[nodiscard]] ExitCode restore(Session& session);
+[[nodiscard]] ExitCode restore(CommandContext& session);
 
 }  // namespace quorate::cli

@@ -6,15 +6,15 @@
 
 namespace quorate::runner {
 
-std::span<const Adapter* const> adapters() {
-  static constexpr const Adapter* kAll[] = {&kCargoAdapter, &kGoAdapter,     &kJestAdapter,
-                                            &kJunitAdapter, &kPytestAdapter, &kTapAdapter,
-                                            &kVitestAdapter};
+std::span<const ToolAdapter* const> adapters() {
+  static constexpr const ToolAdapter* kAll[] = {&kCargoAdapter, &kGoAdapter,     &kJestAdapter,
+                                                &kJunitAdapter, &kPytestAdapter, &kTapAdapter,
+                                                &kVitestAdapter};
   return kAll;
 }
 
-const Adapter* find_adapter(std::string_view name) {
-  for (const Adapter* const each : adapters()) {
+const ToolAdapter* find_adapter(std::string_view name) {
+  for (const ToolAdapter* const each : adapters()) {
     if (each->name == name) {
       return each;
     }
@@ -22,9 +22,9 @@ const Adapter* find_adapter(std::string_view name) {
   return nullptr;
 }
 
-Test make_suite(const Adapter& adapter, std::string name, const SuiteRequest& request,
-                std::vector<std::string> words) {
-  Test suite;
+TestSpec make_suite(const ToolAdapter& adapter, std::string name, const SuiteRequest& request,
+                    std::vector<std::string> words) {
+  TestSpec suite;
   suite.name = std::move(name);
   suite.is_serial = true;
   suite.command.words = std::move(words);
@@ -33,7 +33,7 @@ Test make_suite(const Adapter& adapter, std::string name, const SuiteRequest& re
   return suite;
 }
 
-DiscoveredTests undivided(Test suite, const SuiteRequest& request, const std::string& why) {
+DiscoveredTests undivided(TestSpec suite, const SuiteRequest& request, const std::string& why) {
   DiscoveredTests found;
   if (request.parts > 1) {
     found.warnings.push_back(suite.name + " runs as one command, because " + why);
@@ -42,7 +42,7 @@ DiscoveredTests undivided(Test suite, const SuiteRequest& request, const std::st
   return found;
 }
 
-std::optional<std::string> output_of(const Command& command) {
+std::optional<std::string> output_of(const LaunchSpec& command) {
   Result<CapturedOutput> captured = capture(command);
   if (captured.ok() && code_of(captured->ending) == 0) {
     return std::move(captured->output);

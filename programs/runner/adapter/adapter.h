@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Adapter: everything that the runner knows about one test tool or report format.
+// ToolAdapter: everything that the runner knows about one test tool or report format.
 //
 // An adapter builds the commands that run a project's tests, such as `go test ./pkg`. Such a
 // command runs many tests and is called a "suite". The adapter's ReportReader parses its output
@@ -21,7 +21,7 @@
 namespace quorate::runner {
 
 // A placeholder for the path of a temporary report file, as in "--outputFile={report}". It is
-// replaced only at the end of an argument, and only if Command::reports is set to kReportFile.
+// replaced only at the end of an argument, and only if LaunchSpec::reports is set to kReportFile.
 inline constexpr std::string_view kReportFile = "{report}";
 
 struct SuiteRequest {
@@ -51,7 +51,7 @@ class ReportReader {
 
   // Parses a line of output. Returns true if the line is machine-readable and should not be shown.
   virtual bool take_line(std::string_view /*line*/, Instant /*now*/) { return false; }
-  // Parses a file named by Command::reports, after the process has exited.
+  // Parses a file named by LaunchSpec::reports, after the process has exited.
   [[nodiscard]] virtual Status take_report(const std::string& /*text*/) { return {}; }
   // Called at the end of the input. Fails if results are missing.
   [[nodiscard]] virtual Status finish(Instant /*now*/) { return {}; }
@@ -60,7 +60,7 @@ class ReportReader {
   const Options options_;
 };
 
-struct Adapter {
+struct ToolAdapter {
   std::string_view name;
   // Returns the commands ("suites") that run the project's tests. This pointer is null for pytest.
   // It is also null for adapters that only parse a report format, such as TAP, because the user
@@ -79,18 +79,18 @@ struct Adapter {
   bool hides_failures = false;
 };
 
-extern const Adapter kCargoAdapter;
-extern const Adapter kGoAdapter;
-extern const Adapter kJestAdapter;
-extern const Adapter kJunitAdapter;
+extern const ToolAdapter kCargoAdapter;
+extern const ToolAdapter kGoAdapter;
+extern const ToolAdapter kJestAdapter;
+extern const ToolAdapter kJunitAdapter;
 // This adapter is for tests that all run in one pytest process. Parallel runs use PytestMonitor.
-extern const Adapter kPytestAdapter;
-extern const Adapter kTapAdapter;
-extern const Adapter kVitestAdapter;
+extern const ToolAdapter kPytestAdapter;
+extern const ToolAdapter kTapAdapter;
+extern const ToolAdapter kVitestAdapter;
 
-[[nodiscard]] std::span<const Adapter* const> adapters();
+[[nodiscard]] std::span<const ToolAdapter* const> adapters();
 // Returns null if there is no such adapter.
-[[nodiscard]] const Adapter* find_adapter(std::string_view name);
+[[nodiscard]] const ToolAdapter* find_adapter(std::string_view name);
 
 // ---- for adapters -------------------------------------------------------------------------------
 
@@ -99,18 +99,18 @@ std::unique_ptr<ReportReader> reader_of(ReportReader::Options options) {
   return std::make_unique<Derived>(std::move(options));
 }
 
-// Wraps the command line `words` in a Test, so that it can be scheduled. No other test may run at
-// the same time (Test::is_serial), because the tool itself uses all CPUs.
-[[nodiscard]] Test make_suite(const Adapter& adapter, std::string name, const SuiteRequest& request,
-                              std::vector<std::string> words);
+// Wraps the command line `words` in a TestSpec, so that it can be scheduled. No other test may run
+// at the same time (TestSpec::is_serial), because the tool itself uses all CPUs.
+[[nodiscard]] TestSpec make_suite(const ToolAdapter& adapter, std::string name,
+                                  const SuiteRequest& request, std::vector<std::string> words);
 // Returns a plan that runs all tests with the single command `suite`. If the request asked to split
 // the tests over several commands (`parts`), the plan has a warning that the tests were not split
 // because of `why`.
-[[nodiscard]] DiscoveredTests undivided(Test suite, const SuiteRequest& request,
+[[nodiscard]] DiscoveredTests undivided(TestSpec suite, const SuiteRequest& request,
                                         const std::string& why);
 
 // Runs a command and returns its stdout, or nullopt if it fails.
-[[nodiscard]] std::optional<std::string> output_of(const Command& command);
+[[nodiscard]] std::optional<std::string> output_of(const LaunchSpec& command);
 [[nodiscard]] std::vector<std::string> joined(std::vector<std::string> words,
                                               const std::vector<std::string>& more);
 [[nodiscard]] bool is_among(std::string_view word, std::span<const std::string_view> words);

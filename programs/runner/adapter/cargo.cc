@@ -87,7 +87,7 @@ Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
       more.emplace_back("--no-fail-fast");
     }
     more.insert(more.end(), dashes, words.end());
-    Test suite = make_suite(kCargoAdapter, name, request, joined(flags, more));
+    TestSpec suite = make_suite(kCargoAdapter, name, request, joined(flags, more));
     suite.command.environment = {"CARGO_TERM_QUIET=false"};
     if (request.slots > 0) {
       suite.command.environment.push_back("RUST_TEST_THREADS=" + std::to_string(request.slots));
@@ -99,7 +99,7 @@ Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
   }
   // Build everything once, to learn the targets from cargo's messages. This also checks that the
   // examples compile, which the per-target commands below do not.
-  Command build;
+  LaunchSpec build;
   build.words = joined(flags, {"--no-run", "--quiet"});
   DiscoveredTests found;
   for (const auto& [flag, groups] : find_targets(output_of(build).value_or(""), request.folder)) {
@@ -364,7 +364,7 @@ class CargoReader final : public ReportReader {
 
 }  // namespace
 
-const Adapter kCargoAdapter = {"cargo", plan_cargo,     reader_of<CargoReader>,
-                               true,    {"Cargo.toml"}, {".rs/", "/Cargo.toml/", "/tests/"}};
+const ToolAdapter kCargoAdapter = {"cargo", plan_cargo,     reader_of<CargoReader>,
+                                   true,    {"Cargo.toml"}, {".rs/", "/Cargo.toml/", "/tests/"}};
 
 }  // namespace quorate::runner

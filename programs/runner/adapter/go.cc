@@ -27,7 +27,7 @@ constexpr std::string_view kGoOtherSwitches[] = {"a",          "c",          "n"
                                                  "modcacherw", "linkshared", "artifacts"};
 
 // The arguments of `go test`, split into the flags before the packages, the packages, and the rest.
-struct GoLine {
+struct GoTestArguments {
   std::vector<std::string> before;
   std::vector<std::string> packages;
   std::vector<std::string> after;
@@ -35,8 +35,8 @@ struct GoLine {
   std::string other;  // an argument that prevents splitting by package
 };
 
-GoLine read_go_line(const std::vector<std::string>& words) {
-  GoLine line;
+GoTestArguments read_go_line(const std::vector<std::string>& words) {
+  GoTestArguments line;
   for (size_t at = 0; at < words.size(); ++at) {
     const std::string& word = words[at];
     if (word == "-args" || word == "--args" || (!word.starts_with("-") && !line.after.empty())) {
@@ -78,7 +78,7 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
                     "quorate test go needs go's JSON output, so it does not take " + word);
     }
   }
-  GoLine line = read_go_line(request.words);
+  GoTestArguments line = read_go_line(request.words);
   if (!request.groups.empty() && !line.other.ends_with(".go")) {
     line.packages = request.groups;
   } else if (line.packages.empty()) {
@@ -112,11 +112,11 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
   if (flags.find("-p=") != std::string::npos || flags.find("profile") != std::string::npos) {
     line.other = "GOFLAGS";
   }
-  Test whole = suite_for("go test", line.packages);
+  TestSpec whole = suite_for("go test", line.packages);
   if (request.parts <= 1 || !line.other.empty()) {
     return undivided(std::move(whole), request, "of " + line.other);
   }
-  Command list;
+  LaunchSpec list;
   list.words = {"go", "list", "-f", "{{if or .TestGoFiles .XTestGoFiles}}+{{end}}{{.ImportPath}}"};
   list.words = joined(joined(list.words, line.build_flags), line.packages);
   const std::vector<std::string> packages = lines_of(output_of(list).value_or(""));
@@ -268,11 +268,11 @@ class GoReader final : public ReportReader {
 
 }  // namespace
 
-const Adapter kGoAdapter = {"go",
-                            plan_go,
-                            reader_of<GoReader>,
-                            false,
-                            {"go.mod", "go.work"},
-                            {".go/", "/go.mod/", "/testdata/"}};
+const ToolAdapter kGoAdapter = {"go",
+                                plan_go,
+                                reader_of<GoReader>,
+                                false,
+                                {"go.mod", "go.work"},
+                                {".go/", "/go.mod/", "/testdata/"}};
 
 }  // namespace quorate::runner

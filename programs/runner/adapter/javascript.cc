@@ -98,7 +98,7 @@ std::vector<std::string> paths_among(std::vector<std::string> lines) {
   return lines;
 }
 
-ShardableFiles divide_jest(Command command, const SuiteRequest& request) {
+ShardableFiles divide_jest(LaunchSpec command, const SuiteRequest& request) {
   constexpr int kVersionWithShards = 29;
   command.words = joined({"jest", "--listTests"}, request.words);
   const std::vector<std::string> files = paths_among(lines_of(output_of(command).value_or("")));
@@ -124,7 +124,7 @@ ShardableFiles divide_jest(Command command, const SuiteRequest& request) {
   return {files, files.empty() ? kOfListing : ""};
 }
 
-ShardableFiles divide_vitest(Command command, const SuiteRequest& request) {
+ShardableFiles divide_vitest(LaunchSpec command, const SuiteRequest& request) {
   command.words = joined({"node", "--input-type=module", "-e", kVitestProbe, "--"}, request.words);
   const std::vector<std::string> lines = joined({""}, lines_of(output_of(command).value_or("")));
   const std::vector<std::string> files = paths_among(lines);
@@ -143,9 +143,9 @@ ShardableFiles divide_vitest(Command command, const SuiteRequest& request) {
 // Returns the Jest or Vitest commands to run: one per shard if `divide` finds no obstacle to
 // sharding. Each command starts with `own`, the program name and our flags. The user's arguments
 // come last, because they may end in a list-valued flag that would swallow any arguments of ours.
-Result<DiscoveredTests> plan_shards(const Adapter& adapter, const SuiteRequest& request,
+Result<DiscoveredTests> plan_shards(const ToolAdapter& adapter, const SuiteRequest& request,
                                     std::vector<std::string> own,
-                                    ShardableFiles (*divide)(Command, const SuiteRequest&)) {
+                                    ShardableFiles (*divide)(LaunchSpec, const SuiteRequest&)) {
   const std::string name(adapter.name);
   constexpr std::string_view kWithoutTests[] = {"--listTests", "--showConfig", "--clearCache",
                                                 "--listTags",  "--init",       "--version"};
@@ -163,7 +163,7 @@ Result<DiscoveredTests> plan_shards(const Adapter& adapter, const SuiteRequest& 
   if (request.failures_max > 0) {
     own.push_back("--bail=" + std::to_string(request.failures_max));
   }
-  Test whole = make_suite(adapter, name, request, joined(own, request.words));
+  TestSpec whole = make_suite(adapter, name, request, joined(own, request.words));
   whole.command.reports = kReportFile;
   // As in an npm script, the nearest node_modules/.bin comes first in PATH.
   std::filesystem::path folder;
@@ -185,7 +185,7 @@ Result<DiscoveredTests> plan_shards(const Adapter& adapter, const SuiteRequest& 
   const size_t count = std::min<size_t>(division.files.size(), request.parts);
   for (size_t number = 1; number <= count; ++number) {
     const std::string shard = "--shard=" + std::to_string(number) + "/" + std::to_string(count);
-    Test& part = found.tests.emplace_back(whole);
+    TestSpec& part = found.tests.emplace_back(whole);
     part.name += " " + shard;
     part.command.words = joined(joined(own, {shard}), request.words);
   }
@@ -319,8 +319,8 @@ class JestReader final : public ReportReader {
   bool has_failure_ = false;
 };
 
-Adapter javascript_adapter(std::string_view name,
-                           Result<DiscoveredTests> (*plan)(const SuiteRequest&)) {
+ToolAdapter javascript_adapter(std::string_view name,
+                               Result<DiscoveredTests> (*plan)(const SuiteRequest&)) {
   return {name,
           plan,
           reader_of<JestReader>,
@@ -332,7 +332,7 @@ Adapter javascript_adapter(std::string_view name,
 
 }  // namespace
 
-const Adapter kJestAdapter = javascript_adapter("jest", plan_jest);
-const Adapter kVitestAdapter = javascript_adapter("vitest", plan_vitest);
+const ToolAdapter kJestAdapter = javascript_adapter("jest", plan_jest);
+const ToolAdapter kVitestAdapter = javascript_adapter("vitest", plan_vitest);
 
 }  // namespace quorate::runner

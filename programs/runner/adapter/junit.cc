@@ -150,6 +150,6 @@ class JunitReader final : public ReportReader {
 
 }  // namespace
 
-const Adapter kJunitAdapter = {"junit", nullptr, reader_of<JunitReader>};
+const ToolAdapter kJunitAdapter = {"junit", nullptr, reader_of<JunitReader>};
 
 }  // namespace quorate::runner

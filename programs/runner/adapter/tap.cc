@@ -22,7 +22,7 @@ struct TapPoint {
 };
 
 // One nesting level: the top-level tests, or the subtests of one test.
-struct TapLevel {
+struct TapNestingLevel {
   std::optional<size_t> plan;
   size_t count = 0;
 
@@ -217,13 +217,13 @@ class TapReader final : public ReportReader {
   TruncatedOutput notes_;                            // output since the last result line
   std::optional<Instant> last_at_;                   // time of the last result or the first line
   std::optional<size_t> yaml_indent_;                // set while inside a YAML block
-  std::map<size_t, TapLevel> levels_;                // the open levels, by depth
+  std::map<size_t, TapNestingLevel> levels_;         // the open levels, by depth
   std::string skip_reason_;
   std::string error_;
 };
 
 }  // namespace
 
-const Adapter kTapAdapter = {"tap", nullptr, reader_of<TapReader>};
+const ToolAdapter kTapAdapter = {"tap", nullptr, reader_of<TapReader>};
 
 }  // namespace quorate::runner

@@ -18,7 +18,7 @@ RecordId TestLedger::add(std::string name) {
 }
 
 bool TestLedger::close(RecordId test, Attempt attempt, bool may_retry) {
-  LedgerRecord& record = records_[test];
+  TestResultRecord& record = records_[test];
   const Outcome outcome = attempt.report.outcome;
   if (is_failure(outcome)) {
     explain(attempt.report);

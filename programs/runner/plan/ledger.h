@@ -27,7 +27,7 @@ struct Attempt {
   std::string attempt = {};  // the cluster's attempt ID, such as "3-17-4711"
 };
 
-struct LedgerRecord {
+struct TestResultRecord {
   std::string name;
   std::vector<Attempt> attempts;
   bool is_done = false;
@@ -52,7 +52,7 @@ class TestLedger {
   // left, and `may_retry` is set. Otherwise the result is final, and the function returns true.
   bool close(RecordId test, Attempt attempt, bool may_retry = true);
 
-  [[nodiscard]] const std::vector<LedgerRecord>& records() const { return records_; }
+  [[nodiscard]] const std::vector<TestResultRecord>& records() const { return records_; }
   [[nodiscard]] size_t done() const { return done_; }
   [[nodiscard]] size_t count(Outcome outcome) const {
     return counts_[static_cast<size_t>(outcome)];
@@ -65,7 +65,7 @@ class TestLedger {
  private:
   const uint32_t retries_;
   const bool keeps_output_;
-  std::vector<LedgerRecord> records_;
+  std::vector<TestResultRecord> records_;
   std::vector<RecordId> updates_;
   std::array<size_t, kOutcomes> counts_ = {};
   size_t done_ = 0;
@@ -91,11 +91,11 @@ struct WorkerState {
   std::string address = {};  // address of its output server
 };
 
-// A read-only view of a run for display. Run implements it for local runs, RemoteRunTracker for a
-// cluster.
-class Progress {
+// A read-only view of a run for display. LocalRun implements it for local runs, RemoteRunTracker
+// for a cluster.
+class RunProgressView {
  public:
-  virtual ~Progress() = default;
+  virtual ~RunProgressView() = default;
 
   [[nodiscard]] virtual const TestLedger& ledger() const = 0;
   // Returns whether every test has its final result.

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Process describes a test process that the class ProcessPool should run. Event is what ProcessPool
-// reports about that process.
+// TestProcessSpec describes a test process that the class ProcessPool should run. ProcessEvent is
+// what ProcessPool reports about that process.
 //
-// A Process is self-contained: running it needs no other knowledge of the tests. Events identify a
-// process by its ID, and a test by its name within that process.
+// A TestProcessSpec is self-contained: running it needs no other knowledge of the tests. Events
+// identify a process by its ID, and a test by its name within that process.
 //
-// A Process is normally one OS process. The exception is pytest, which is slow to start. A running
-// pytest is therefore reused for several test files, and each file counts as one Process.
+// A TestProcessSpec is normally one OS process. The exception is pytest, which is slow to start. A
+// running pytest is therefore reused for several test files, and each file counts as one
+// TestProcessSpec.
 #pragma once
 
 #include <cstdint>
@@ -19,21 +20,21 @@
 
 namespace quorate::runner {
 
-enum class Kind : uint8_t {
+enum class ProcessKind : uint8_t {
   kCommand,  // one test is one process
   kGtest,    // one process runs the tests that `names` lists
   kPytest,   // a file for a pytest process that stays alive between files
   kSuite,    // one command, such as `go test`, runs many tests not known in advance
 };
 
-struct Process {
+struct TestProcessSpec {
   uint32_t id = 0;
-  uint32_t slot = 0;                       // zero-based; a pytest process stays in its slot
-  std::vector<TestId> tests;               // in execution order; empty if no Schedule chose them
+  uint32_t slot = 0;          // zero-based; a pytest process stays in its slot
+  std::vector<TestId> tests;  // in execution order; empty if no TestScheduler chose them
   std::vector<GroupAllocation> resources;  // resources (such as GPUs) reserved for it
-  Kind kind = Kind::kCommand;
+  ProcessKind kind = ProcessKind::kCommand;
   // For kGtest and kPytest, the command's time limit applies to each test.
-  Command command;
+  LaunchSpec command;
   std::string file;                // kPytest: the file; kSuite: the suite's name
   std::vector<std::string> names;  // kPytest: empty for all tests of the file
   bool without_names = false;      // kPytest: run all tests except `names`
@@ -49,7 +50,7 @@ struct Process {
   std::string own_folder;
 };
 
-struct Event {
+struct ProcessEvent {
   enum class Type : uint8_t {
     kFiles,     // pytest has found the files `names`
     kLog,       // pytest is exiting; `name` holds its session log (see PytestController)
@@ -63,7 +64,7 @@ struct Event {
     kEnded,     // the process has exited with `ending`; this is its last event
   };
   Type type = Type::kEnded;
-  uint32_t process = 0;  // Process::id; zero for a pytest event that belongs to no file
+  uint32_t process = 0;  // TestProcessSpec::id; zero for a pytest event that belongs to no file
   Instant at;
   std::string name = {};
   std::vector<std::string> names = {};

@@ -36,11 +36,11 @@ TEST(formatting, names_are_truncated_at_character_boundaries) {
 
 // A run of commands whose outcomes the test chooses.
 struct Story {
-  runner::Run run{{2, 1, 0, {}}, {}};
+  runner::LocalRun run{{2, 1, 0, {}}, {}};
   Instant now = Instant::from_nanos(0) + Duration::seconds(100);
 
   void add(const std::string& name, int64_t expected_millis) {
-    runner::Test test;
+    runner::TestSpec test;
     test.name = name;
     test.command.words = {name};
     test.expected = Duration::millis(expected_millis);
@@ -49,18 +49,18 @@ struct Story {
 
   uint32_t start() {
     const auto process = run.next_process();
-    run.handle({Event::Type::kBegun, process->id, now});
-    run.handle({Event::Type::kStarted, process->id, now, ""});
+    run.handle({ProcessEvent::Type::kBegun, process->id, now});
+    run.handle({ProcessEvent::Type::kStarted, process->id, now, ""});
     return process->id;
   }
 
   void end(uint32_t process, Outcome outcome, const std::string& output = "") {
-    Event result = {Event::Type::kResult, process, now, ""};
+    ProcessEvent result = {ProcessEvent::Type::kResult, process, now, ""};
     result.report.outcome = outcome;
     result.report.duration = Duration::millis(1'500);
     result.report.output = output;
     run.handle(result);
-    run.handle({Event::Type::kEnded, process, now});
+    run.handle({ProcessEvent::Type::kEnded, process, now});
   }
 };
 

@@ -44,9 +44,9 @@ std::string json_string(std::string_view text) {
   return quoted + "\"";
 }
 
-std::string json_lines(const RunMetadata& facts, const std::vector<LedgerRecord>& records) {
+std::string json_lines(const RunMetadata& facts, const std::vector<TestResultRecord>& records) {
   std::string text;
-  for (const LedgerRecord& record : records) {
+  for (const TestResultRecord& record : records) {
     if (!record.is_done) {
       text += "{\"run\":" + json_string(facts.id) + ",\"test\":" + json_string(record.name) +
               ",\"outcome\":\"not run\"}\n";
@@ -121,7 +121,7 @@ std::string repeated(std::string_view element, const Attempt& attempt, const Run
          std::to_string(attempt.slot + 1) + "</system-out></" + std::string(element) + ">\n";
 }
 
-std::string case_of(const LedgerRecord& record, const RunMetadata& facts) {
+std::string case_of(const TestResultRecord& record, const RunMetadata& facts) {
   const auto [class_name, name] = class_and_name(record.name);
   Duration duration;
   if (record.is_done) {
@@ -172,11 +172,11 @@ std::string escaped(std::string_view text) {
   return safe;
 }
 
-std::string junit_xml(const RunMetadata& facts, const std::vector<LedgerRecord>& records) {
+std::string junit_xml(const RunMetadata& facts, const std::vector<TestResultRecord>& records) {
   size_t failures = 0;
   size_t skipped = 0;
   std::string cases;
-  for (const LedgerRecord& record : records) {
+  for (const TestResultRecord& record : records) {
     const Outcome outcome = record.is_done ? record.report().outcome : Outcome::kSkipped;
     if (is_failure(outcome)) {
       ++failures;
@@ -226,7 +226,7 @@ svg { width: 100%; border: 1px solid var(--line); }
 summary { cursor: pointer; } .facts { opacity: .7; } .worker { margin: .6rem 0 .1rem; }
 )";
 
-std::string_view class_of(const Attempt& attempt, const LedgerRecord& record) {
+std::string_view class_of(const Attempt& attempt, const TestResultRecord& record) {
   if (is_failure(attempt.report.outcome)) {
     return record.is_flaky() ? "flaky" : "failed";
   }
@@ -237,7 +237,7 @@ std::string_view class_of(const Attempt& attempt, const LedgerRecord& record) {
 }
 
 struct TimelineBox {
-  const LedgerRecord* record;
+  const TestResultRecord* record;
   const Attempt* attempt;
   uint32_t row;
 };
@@ -247,9 +247,9 @@ struct TimelineBox {
 // the first free row. Overlaps occur because the cluster does not report the slots of retried
 // attempts.
 std::vector<TimelineBox> boxes_of(const std::string& worker,
-                                  const std::vector<LedgerRecord>& records) {
+                                  const std::vector<TestResultRecord>& records) {
   std::vector<TimelineBox> boxes;
-  for (const LedgerRecord& record : records) {
+  for (const TestResultRecord& record : records) {
     for (const Attempt& attempt : record.attempts) {
       if (attempt.started != Instant() && attempt.worker == worker) {
         boxes.push_back({&record, &attempt, attempt.slot});
@@ -275,7 +275,7 @@ std::vector<TimelineBox> boxes_of(const std::string& worker,
 
 // Returns the SVG timeline of one worker, with one row per slot and one box per attempt.
 std::string timeline_of(const std::string& worker, const RunMetadata& facts,
-                        const std::vector<LedgerRecord>& records) {
+                        const std::vector<TestResultRecord>& records) {
   const int64_t whole = std::max<int64_t>(1, facts.duration.micros());
   uint32_t rows = 1;
   std::string text;
@@ -298,9 +298,9 @@ std::string timeline_of(const std::string& worker, const RunMetadata& facts,
          "px\">\n" + text + "</svg>\n";
 }
 
-std::string timeline(const RunMetadata& facts, const std::vector<LedgerRecord>& records) {
+std::string timeline(const RunMetadata& facts, const std::vector<TestResultRecord>& records) {
   std::set<std::string> workers;
-  for (const LedgerRecord& record : records) {
+  for (const TestResultRecord& record : records) {
     for (const Attempt& attempt : record.attempts) {
       if (attempt.started != Instant()) {  // a zero start time means that the test never started
         workers.insert(attempt.worker);
@@ -315,9 +315,9 @@ std::string timeline(const RunMetadata& facts, const std::vector<LedgerRecord>& 
   return text;
 }
 
-std::string failures(const std::vector<LedgerRecord>& records) {
+std::string failures(const std::vector<TestResultRecord>& records) {
   std::string text;
-  for (const LedgerRecord& record : records) {
+  for (const TestResultRecord& record : records) {
     if (!record.has_failed() && !record.is_flaky()) {
       continue;
     }
@@ -334,29 +334,30 @@ std::string failures(const std::vector<LedgerRecord>& records) {
   return "<h2>Failed and flaky</h2>\n" + text;
 }
 
-std::string slowest(const std::vector<LedgerRecord>& records) {
-  std::vector<const LedgerRecord*> order;
-  for (const LedgerRecord& record : records) {
+std::string slowest(const std::vector<TestResultRecord>& records) {
+  std::vector<const TestResultRecord*> order;
+  for (const TestResultRecord& record : records) {
     if (record.is_done) {
       order.push_back(&record);
     }
   }
-  std::stable_sort(order.begin(), order.end(), [](const LedgerRecord* a, const LedgerRecord* b) {
-    return a->report().duration > b->report().duration;
-  });
+  std::stable_sort(order.begin(), order.end(),
+                   [](const TestResultRecord* a, const TestResultRecord* b) {
+                     return a->report().duration > b->report().duration;
+                   });
   order.resize(std::min(order.size(), kSlowestMax));
   std::string text = "<h2>Slowest</h2>\n<table>\n";
-  for (const LedgerRecord* record : order) {
+  for (const TestResultRecord* record : order) {
     text += "<tr><td class=\"time\">" + in_words(record->report().duration) +
             "</td><td class=\"name\">" + escaped(record->name) + "</td></tr>\n";
   }
   return text + "</table>\n";
 }
 
-std::string counts_of(const std::vector<LedgerRecord>& records) {
+std::string counts_of(const std::vector<TestResultRecord>& records) {
   std::array<size_t, kOutcomes> counts = {};
   size_t left = 0;
-  for (const LedgerRecord& record : records) {
+  for (const TestResultRecord& record : records) {
     if (record.is_done) {
       ++counts[static_cast<size_t>(record.report().outcome)];
     } else {
@@ -377,7 +378,7 @@ std::string counts_of(const std::vector<LedgerRecord>& records) {
 
 }  // namespace
 
-std::string html_page(const RunMetadata& facts, const std::vector<LedgerRecord>& records) {
+std::string html_page(const RunMetadata& facts, const std::vector<TestResultRecord>& records) {
   return "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n<title>" +
          escaped(facts.command) + "</title>\n<style>" + std::string(kStyle) +
          "</style></head><body>\n<h1>" + counts_of(records) + "</h1>\n<p class=\"facts\"><code>" +

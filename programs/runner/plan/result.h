@@ -22,19 +22,19 @@ struct RunMetadata {
 
 // Returns one line of JSON for each test. DuckDB, jq and pandas can read this format directly.
 [[nodiscard]] std::string json_lines(const RunMetadata& facts,
-                                     const std::vector<LedgerRecord>& records);
+                                     const std::vector<TestResultRecord>& records);
 // Returns a quoted JSON string. If `text` is not valid UTF-8, its non-ASCII bytes become '?'.
 [[nodiscard]] std::string json_string(std::string_view text);
 
 // Returns a JUnit XML report. It conforms to the strict schemas of Jenkins and Surefire: the root
 // is a single <testsuite>, and the order of elements is fixed.
 [[nodiscard]] std::string junit_xml(const RunMetadata& facts,
-                                    const std::vector<LedgerRecord>& records);
+                                    const std::vector<TestResultRecord>& records);
 
 // Returns a self-contained HTML page with the test counts, the failures, and a timeline for each
 // parallel execution slot.
 [[nodiscard]] std::string html_page(const RunMetadata& facts,
-                                    const std::vector<LedgerRecord>& records);
+                                    const std::vector<TestResultRecord>& records);
 
 // Escapes text for XML and HTML: removes control characters and replaces & < > " with entities.
 [[nodiscard]] std::string escaped(std::string_view text);

@@ -16,16 +16,16 @@ bool ended_well(const ProcessExit& ending) {
 
 }  // namespace
 
-Run::Run(RunOptions options, Resources resources)
+LocalRun::LocalRun(RunOptions options, ResourcePool resources)
     : options_(std::move(options)),
       schedule_(options_.slots, std::move(resources), options_.families),
       ledger_(options_.retries, options_.keeps_output) {}
 
-void Run::add_program(const std::string& family, Command program) {
+void LocalRun::add_program(const std::string& family, LaunchSpec program) {
   programs_.emplace(family, std::move(program));
 }
 
-void Run::add_test(Test test) {
+void LocalRun::add_test(TestSpec test) {
   if (!schedule_.can_hold(test.groups)) {
     test.refusal = "the machine does not have enough resources for RESOURCE_GROUPS";
     test.groups.clear();
@@ -45,7 +45,7 @@ void Run::add_test(Test test) {
   add_planned(std::move(entry));
 }
 
-void Run::add_file(FileShard part) {
+void LocalRun::add_file(FileShard part) {
   TestState entry;
   entry.test.expected = part.expected;
   entry.test.locks = part.locks;
@@ -56,7 +56,7 @@ void Run::add_file(FileShard part) {
   ++files_;
 }
 
-void Run::repeat_tests(const std::vector<std::string>& names) {
+void LocalRun::repeat_tests(const std::vector<std::string>& names) {
   std::map<TestId, std::vector<std::string>> by_test;
   for (const std::string& name : names) {
     if (const auto found = ran_in_.find(name); found != ran_in_.end()) {
@@ -68,7 +68,7 @@ void Run::repeat_tests(const std::vector<std::string>& names) {
   }
 }
 
-void Run::add_result(const std::string& name, AttemptReport report) {
+void LocalRun::add_result(const std::string& name, AttemptReport report) {
   const auto [known, is_new] = in_files_.try_emplace(name, 0);
   // Record each name only once, because every pytest process reports the same collection errors.
   if (is_new) {
@@ -77,7 +77,7 @@ void Run::add_result(const std::string& name, AttemptReport report) {
   }
 }
 
-void Run::add_planned(TestState entry) {
+void LocalRun::add_planned(TestState entry) {
   const Duration expected = entry.test.expected;
   expected_ = expected_ + expected;
   if (expected == Duration() && !entry.is_repeated) {
@@ -87,7 +87,7 @@ void Run::add_planned(TestState entry) {
   tests_.push_back(std::move(entry));
 }
 
-Status Run::begin() {
+Status LocalRun::begin() {
   if (const auto stuck = schedule_.find_cycle()) {
     return Status(Code::kInvalidArgument,
                   "the tests have a dependency cycle, which blocks " + tests_[*stuck].test.name);
@@ -102,13 +102,13 @@ Status Run::begin() {
   return Status::success();
 }
 
-std::optional<Process> Run::next_process() {
+std::optional<TestProcessSpec> LocalRun::next_process() {
   while (!is_stopped_) {
-    std::optional<Process> next = schedule_.next_process();
+    std::optional<TestProcessSpec> next = schedule_.next_process();
     if (!next) {
       return std::nullopt;
     }
-    const Test& first = tests_[next->tests.front()].test;
+    const TestSpec& first = tests_[next->tests.front()].test;
     if (!first.refusal.empty()) {
       AttemptReport report = failure(first.refusal);
       report.outcome = first.is_disabled ? Outcome::kSkipped : Outcome::kFailed;
@@ -121,7 +121,7 @@ std::optional<Process> Run::next_process() {
   return std::nullopt;
 }
 
-uint32_t Run::free_slot() const {
+uint32_t LocalRun::free_slot() const {
   std::vector<bool> used(options_.slots + processes_.size() + 1);
   for (const auto& [id, state] : processes_) {
     if (state.holds_slot) {
@@ -133,21 +133,21 @@ uint32_t Run::free_slot() const {
 
 // Fills in the fields that the ProcessPool needs to start a process: its ID, slot, kind and
 // command. The scheduler has set only the tests and the resources in `chosen`.
-Run::ProcessState Run::describe_process(Process chosen) {
+LocalRun::ProcessState LocalRun::describe_process(TestProcessSpec chosen) {
   ProcessState state;
   state.process = std::move(chosen);
-  Process& process = state.process;
+  TestProcessSpec& process = state.process;
   process.id = ++last_process_;
   process.slot = free_slot();
   TestState& first = tests_[process.tests.front()];
   const bool is_alone = process.tests.size() == 1;
   if (!first.test.command.adapter.empty()) {
-    process.kind = Kind::kSuite;
+    process.kind = ProcessKind::kSuite;
     process.command = first.test.command;
     process.file = first.test.name;
     process.folder = process.own_folder = process.command.folder;
   } else if (!first.part.file.empty()) {
-    process.kind = Kind::kPytest;
+    process.kind = ProcessKind::kPytest;
     process.command = options_.pytest;
     process.file = first.part.file;
     process.names = first.part.names;
@@ -155,7 +155,7 @@ Run::ProcessState Run::describe_process(Process chosen) {
   } else if (is_alone && !first.test.command.words.empty()) {
     process.command = first.test.command;
   } else {
-    process.kind = Kind::kGtest;
+    process.kind = ProcessKind::kGtest;
     process.command = programs_.at(first.test.family);
   }
   for (const TestId test : process.tests) {
@@ -177,35 +177,35 @@ Run::ProcessState Run::describe_process(Process chosen) {
   return state;
 }
 
-void Run::handle(const Event& event) {
+void LocalRun::handle(const ProcessEvent& event) {
   const auto found = processes_.find(event.process);
   if (found == processes_.end()) {
     return;
   }
   ProcessState& state = found->second;
   switch (event.type) {
-    case Event::Type::kBegun: state.began = event.at; return;
-    case Event::Type::kFound: find_tests(state, event.names); return;
-    case Event::Type::kStarted:
+    case ProcessEvent::Type::kBegun: state.began = event.at; return;
+    case ProcessEvent::Type::kFound: find_tests(state, event.names); return;
+    case ProcessEvent::Type::kStarted:
       find_tests(state, {event.name});
       state.current = state.by_name.find(event.name)->second;
       state.current_began = event.at;
       return;
-    case Event::Type::kResult: report(state, event); return;
-    case Event::Type::kReady:
+    case ProcessEvent::Type::kResult: report(state, event); return;
+    case ProcessEvent::Type::kReady:
       schedule_.free_slots(state.process.tests.front());
       state.holds_slot = false;
       return;
-    case Event::Type::kReturned:
+    case ProcessEvent::Type::kReturned:
       for (const TestId test : state.process.tests) {
         schedule_.repeat(test, false);
       }
       processes_.erase(found);
       return;
-    case Event::Type::kFiles:
-    case Event::Type::kLog: return;
-    case Event::Type::kComplete:
-    case Event::Type::kEnded: break;
+    case ProcessEvent::Type::kFiles:
+    case ProcessEvent::Type::kLog: return;
+    case ProcessEvent::Type::kComplete:
+    case ProcessEvent::Type::kEnded: break;
   }
   ProcessState ended = std::move(state);
   // If the process could not be started, there was no kBegun event to set this time.
@@ -214,15 +214,15 @@ void Run::handle(const Event& event) {
   }
   processes_.erase(found);
   switch (ended.process.kind) {
-    case Kind::kCommand: end_command(ended, event); break;
-    case Kind::kGtest: end_program(ended, event); break;
-    case Kind::kPytest: end_file(ended, event); break;
-    case Kind::kSuite: end_suite(ended, event); break;
+    case ProcessKind::kCommand: end_command(ended, event); break;
+    case ProcessKind::kGtest: end_program(ended, event); break;
+    case ProcessKind::kPytest: end_file(ended, event); break;
+    case ProcessKind::kSuite: end_suite(ended, event); break;
   }
   stop_after_failures();
 }
 
-void Run::stop_after_failures() {
+void LocalRun::stop_after_failures() {
   is_stopped_ =
       is_stopped_ || (options_.failures_max > 0 && ledger_.failures() >= options_.failures_max);
 }
@@ -230,7 +230,7 @@ void Run::stop_after_failures() {
 // Registers the tests `names`, which the pytest process `state` has found by importing a file. Each
 // new test gets a record for its results in ledger_. If the file runs again after a crash, its
 // tests keep their existing records.
-void Run::find_tests(ProcessState& state, const std::vector<std::string>& names) {
+void LocalRun::find_tests(ProcessState& state, const std::vector<std::string>& names) {
   for (const std::string& name : names) {
     if (state.by_name.contains(name)) {
       continue;
@@ -247,8 +247,8 @@ void Run::find_tests(ProcessState& state, const std::vector<std::string>& names)
 // Handles the result of one test. A pytest result is final immediately. If the test is a whole
 // program or a GoogleTest case, the result is held until the process exits, because the exit code
 // may contradict it.
-void Run::report(ProcessState& state, const Event& event) {
-  if (state.process.kind == Kind::kSuite) {
+void LocalRun::report(ProcessState& state, const ProcessEvent& event) {
+  if (state.process.kind == ProcessKind::kSuite) {
     report_in_suite(state, event.name, event);
     return;
   }
@@ -260,13 +260,13 @@ void Run::report(ProcessState& state, const Event& event) {
   if (state.current == record_id) {
     state.current = std::nullopt;
   }
-  if (state.process.kind == Kind::kPytest) {
+  if (state.process.kind == ProcessKind::kPytest) {
     close_in_file(state, record_id, event.report, event.at);
     stop_after_failures();
   }
 }
 
-void Run::end_command(const ProcessState& state, const Event& event) {
+void LocalRun::end_command(const ProcessState& state, const ProcessEvent& event) {
   const auto report = state.reports.find(state.records.front());
   close_test(state, state.process.tests.front(),
              report == state.reports.end()
@@ -275,7 +275,7 @@ void Run::end_command(const ProcessState& state, const Event& event) {
              event.at);
 }
 
-void Run::end_program(const ProcessState& state, const Event& event) {
+void LocalRun::end_program(const ProcessState& state, const ProcessEvent& event) {
   const bool is_whole = state.reports.size() == state.records.size();
   const bool any_failed =
       std::any_of(state.reports.begin(), state.reports.end(),
@@ -310,7 +310,7 @@ void Run::end_program(const ProcessState& state, const Event& event) {
 // Handles the tests that have no result because their GoogleTest process exited early. The crash is
 // blamed on the test that was running, or on the next test if none was running. That test fails,
 // unless should_rerun() grants it a rerun in its own process. The others are rescheduled.
-void Run::lose_program_tests(const ProcessState& state, const Event& event) {
+void LocalRun::lose_program_tests(const ProcessState& state, const ProcessEvent& event) {
   std::optional<RecordId> suspect = state.current;
   for (size_t at = 0; at < state.process.tests.size(); ++at) {
     const TestId test = state.process.tests[at];
@@ -340,7 +340,7 @@ void Run::lose_program_tests(const ProcessState& state, const Event& event) {
 // - The test shared its process with others, and had not started yet.
 // - The test comes from CTest, which gives each test its own process, but here it shared a process.
 //   Another test may have caused the crash. A timeout does not count as a crash in this case.
-bool Run::should_rerun(const ProcessState& state, TestId id, const Event& event) {
+bool LocalRun::should_rerun(const ProcessState& state, TestId id, const ProcessEvent& event) {
   TestState& entry = tests_[id];
   if (event.ending.signal == kKillSignal && !event.ending.timed_out && !entry.was_killed) {
     entry.was_killed = true;
@@ -351,9 +351,9 @@ bool Run::should_rerun(const ProcessState& state, TestId id, const Event& event)
   return state.process.tests.size() > 1 && (!was_running || runs_alone_in_ctest);
 }
 
-void Run::end_file(ProcessState& state, const Event& event) {
+void LocalRun::end_file(ProcessState& state, const ProcessEvent& event) {
   const TestId test = state.process.tests.front();
-  if (event.type == Event::Type::kEnded) {
+  if (event.type == ProcessEvent::Type::kEnded) {
     lose_file_tests(state, event);
   } else if (!is_stopped_) {
     // The run was not stopped, so every test of the file should have a result. Fail those without.
@@ -377,10 +377,10 @@ void Run::end_file(ProcessState& state, const Event& event) {
 // Handles tests that were scheduled for a rerun but do not exist in the new pytest process. This
 // happens if a test's name contains a random value or a timestamp. Such a test keeps the result of
 // its earlier attempt, or fails if there was none.
-void Run::give_up_missing(const ProcessState& state, Instant now) {
+void LocalRun::give_up_missing(const ProcessState& state, Instant now) {
   for (const std::string& name : state.process.names) {
     const RecordId record_id = in_files_.find(name)->second;
-    const LedgerRecord& record = ledger_.records()[record_id];
+    const TestResultRecord& record = ledger_.records()[record_id];
     if (state.by_name.contains(name) || record.is_done) {
       continue;
     }
@@ -396,7 +396,7 @@ void Run::give_up_missing(const ProcessState& state, Instant now) {
 
 // Handles the death of a pytest process. The test that was running is blamed, and the file's
 // remaining tests are scheduled for a new process.
-void Run::lose_file_tests(ProcessState& state, const Event& event) {
+void LocalRun::lose_file_tests(ProcessState& state, const ProcessEvent& event) {
   if (is_interrupted_) {
     return;
   }
@@ -427,7 +427,7 @@ void Run::lose_file_tests(ProcessState& state, const Event& event) {
   }
 }
 
-void Run::repeat_in_file(TestId test, std::vector<std::string> names, bool was_killed) {
+void LocalRun::repeat_in_file(TestId test, std::vector<std::string> names, bool was_killed) {
   TestState entry;
   entry.part.file = tests_[test].part.file;
   entry.part.names = std::move(names);
@@ -438,7 +438,8 @@ void Run::repeat_in_file(TestId test, std::vector<std::string> names, bool was_k
   add_planned(std::move(entry));
 }
 
-void Run::report_in_suite(ProcessState& state, const std::string& name, const Event& event) {
+void LocalRun::report_in_suite(ProcessState& state, const std::string& name,
+                               const ProcessEvent& event) {
   if (is_failure(event.report.outcome) && is_interrupted_) {
     return;
   }
@@ -453,7 +454,7 @@ void Run::report_in_suite(ProcessState& state, const std::string& name, const Ev
   }
 }
 
-void Run::close_in_suite(ProcessState& state) {
+void LocalRun::close_in_suite(ProcessState& state) {
   auto& failed_before = tests_[state.process.tests.front()].failed_before;
   for (auto& [name, attempt] : std::exchange(state.results, {})) {
     const auto known = failed_before.extract(name);
@@ -464,7 +465,7 @@ void Run::close_in_suite(ProcessState& state) {
 // Handles the exit of a command that runs many tests (a suite). An unsuccessful exit, such as a
 // crash or a timeout, is recorded as an extra result under the suite's name. The exception is an
 // ordinary failure (Outcome::kFailed) that a failed test already explains.
-void Run::end_suite(ProcessState& state, const Event& event) {
+void LocalRun::end_suite(ProcessState& state, const ProcessEvent& event) {
   const TestId test = state.process.tests.front();
   TestState& entry = tests_[test];
   const Outcome outcome = event.report.outcome;
@@ -501,7 +502,7 @@ void Run::end_suite(ProcessState& state, const Event& event) {
   finish(test, true);
 }
 
-void Run::close_test(const ProcessState& state, TestId id, AttemptReport report, Instant now) {
+void LocalRun::close_test(const ProcessState& state, TestId id, AttemptReport report, Instant now) {
   const bool failed = is_failure(report.outcome);
   if (failed && is_interrupted_) {
     schedule_.repeat(id, true);
@@ -515,13 +516,13 @@ void Run::close_test(const ProcessState& state, TestId id, AttemptReport report,
   }
 }
 
-void Run::close_in_file(const ProcessState& state, RecordId record_id, AttemptReport report,
-                        Instant now) {
+void LocalRun::close_in_file(const ProcessState& state, RecordId record_id, AttemptReport report,
+                             Instant now) {
   const bool failed = is_failure(report.outcome);
   // This pytest result may be for a name that already has a final result, for example if several
   // processes have failed to import the same file. The new result then counts only if it is a
   // failure and the earlier one was not.
-  const LedgerRecord& record = ledger_.records()[record_id];
+  const TestResultRecord& record = ledger_.records()[record_id];
   const bool was_done = record.is_done;
   ran_in_[record.name] = state.process.tests.front();
   if ((failed && is_interrupted_) || (was_done && (!failed || record.has_failed()))) {
@@ -535,15 +536,15 @@ void Run::close_in_file(const ProcessState& state, RecordId record_id, AttemptRe
   }
 }
 
-void Run::refuse(TestId id, AttemptReport report) {
+void LocalRun::refuse(TestId id, AttemptReport report) {
   const bool failed = is_failure(report.outcome);
   ledger_.close(tests_[id].record, {std::move(report), 0, Instant()}, false);
   finish(id, !failed);
 }
 
-void Run::finish(TestId id, bool succeeded) {
+void LocalRun::finish(TestId id, bool succeeded) {
   schedule_.finish(id, succeeded);
-  const Test& ended = tests_[id].test;
+  const TestSpec& ended = tests_[id].test;
   // A test that others depend on may have left processes running, such as a fixture's server. Once
   // its last dependent test has finished, those processes may be killed.
   for (const auto* others : {&ended.after, &ended.needs}) {
@@ -558,7 +559,7 @@ void Run::finish(TestId id, bool succeeded) {
   }
 }
 
-size_t Run::planned() const {
+size_t LocalRun::planned() const {
   const size_t known = ledger_.records().size();
   if (files_ == 0) {
     return known;
@@ -569,7 +570,7 @@ size_t Run::planned() const {
   return std::max(known, planned_in_files_);
 }
 
-void Run::record_rest() {
+void LocalRun::record_rest() {
   for (const TestState& entry : tests_) {
     if (entry.part.file.empty() || entry.is_over) {
       continue;
@@ -584,14 +585,14 @@ void Run::record_rest() {
   }
 }
 
-Duration Run::expected() const {
+Duration LocalRun::expected() const {
   if (tests_without_time_ * 2 > tests_.size()) {
     return Duration();
   }
   return expected_;
 }
 
-Duration Run::expected_left(Instant now) const {
+Duration LocalRun::expected_left(Instant now) const {
   Duration left = schedule_.expected_left();
   for (const auto& [id, state] : processes_) {
     Duration passed;
@@ -603,7 +604,7 @@ Duration Run::expected_left(Instant now) const {
   return left;
 }
 
-std::vector<RunningTest> Run::running() const {
+std::vector<RunningTest> LocalRun::running() const {
   std::vector<RunningTest> all;
   for (const auto& [id, state] : processes_) {
     if (state.current) {

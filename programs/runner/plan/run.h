@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Run: all tests of one local `quorate test` invocation, from the plan to the final verdicts.
+// LocalRun: all tests of one local `quorate test` invocation, from the plan to the final verdicts.
 //
 // It is a state machine without I/O: next_process() returns the next process to start, and handle()
 // receives its events. The rules are:
@@ -25,7 +25,7 @@
 
 #include "programs/runner/plan/ledger.h"
 #include "programs/runner/plan/process.h"
-#include "programs/runner/plan/schedule.h"
+#include "programs/runner/plan/test_scheduler.h"
 
 namespace quorate::runner {
 
@@ -43,19 +43,20 @@ struct RunOptions {
   uint32_t slots = 1;
   uint32_t retries = 0;
   size_t failures_max = 0;    // stop after this many failures; zero: never
-  Command pytest;             // the command that starts a pytest worker
+  LaunchSpec pytest;          // the command that starts a pytest worker
   bool keeps_output = false;  // keep the output of passed tests too
   FamilySplitting families = FamilySplitting::kDivided;
 };
 
-class Run final : public Progress {
+class LocalRun final : public RunProgressView {
  public:
-  Run(RunOptions options, Resources resources);
+  LocalRun(RunOptions options, ResourcePool resources);
 
-  // add_program() registers the GoogleTest executable that runs the tests whose Test::family equals
-  // `family`. add_test() adds a test to the plan. Tests are numbered in the order of the calls.
-  void add_program(const std::string& family, Command program);
-  void add_test(Test test);
+  // add_program() registers the GoogleTest executable that runs the tests whose TestSpec::family
+  // equals `family`. add_test() adds a test to the plan. Tests are numbered in the order of the
+  // calls.
+  void add_program(const std::string& family, LaunchSpec program);
+  void add_test(TestSpec test);
   // Adds a pytest file. Files may also be added after the run has started.
   void add_file(FileShard part);
   // Reruns pytest tests whose process was lost before its session ended, so that their results are
@@ -70,8 +71,8 @@ class Run final : public Progress {
   [[nodiscard]] Status begin();
 
   // Returns nullopt if no process can start now.
-  [[nodiscard]] std::optional<Process> next_process();
-  void handle(const Event& event);
+  [[nodiscard]] std::optional<TestProcessSpec> next_process();
+  void handle(const ProcessEvent& event);
   // Starts no more processes.
   void stop() { is_stopped_ = true; }
   // Like stop(), but the caller is also killing the running tests, so their failures are ignored.
@@ -110,7 +111,7 @@ class Run final : public Progress {
  private:
   // A scheduled test and its progress.
   struct TestState {
-    Test test;
+    TestSpec test;
     // The test's record in the ledger. Unused for a suite or a pytest file, which has many records.
     RecordId record = 0;
     FileShard part;  // only for a suite or a file
@@ -128,7 +129,7 @@ class Run final : public Progress {
   };
   // A running process and what it has reported so far.
   struct ProcessState {
-    Process process;
+    TestProcessSpec process;
     // The ledger records of the process's tests, in execution order. Normally records[i] belongs to
     // process.tests[i]. A pytest file, however, is one element of process.tests with many records.
     std::vector<RecordId> records;
@@ -146,24 +147,25 @@ class Run final : public Progress {
 
   void add_planned(TestState entry);
   [[nodiscard]] uint32_t free_slot() const;
-  [[nodiscard]] ProcessState describe_process(Process chosen);
+  [[nodiscard]] ProcessState describe_process(TestProcessSpec chosen);
   void find_tests(ProcessState& state, const std::vector<std::string>& names);
-  void report(ProcessState& state, const Event& event);
+  void report(ProcessState& state, const ProcessEvent& event);
   void stop_after_failures();
 
-  // handle() calls one of these four functions when a process ends, depending on Process::kind.
-  void end_command(const ProcessState& state, const Event& event);
-  void end_program(const ProcessState& state, const Event& event);
-  void end_file(ProcessState& state, const Event& event);
-  void end_suite(ProcessState& state, const Event& event);
-  void lose_program_tests(const ProcessState& state, const Event& event);
-  void lose_file_tests(ProcessState& state, const Event& event);
+  // handle() calls one of these four functions when a process ends, depending on
+  // TestProcessSpec::kind.
+  void end_command(const ProcessState& state, const ProcessEvent& event);
+  void end_program(const ProcessState& state, const ProcessEvent& event);
+  void end_file(ProcessState& state, const ProcessEvent& event);
+  void end_suite(ProcessState& state, const ProcessEvent& event);
+  void lose_program_tests(const ProcessState& state, const ProcessEvent& event);
+  void lose_file_tests(ProcessState& state, const ProcessEvent& event);
   void give_up_missing(const ProcessState& state, Instant now);
 
-  void report_in_suite(ProcessState& state, const std::string& name, const Event& event);
+  void report_in_suite(ProcessState& state, const std::string& name, const ProcessEvent& event);
   void close_in_suite(ProcessState& state);
   void repeat_in_file(TestId test, std::vector<std::string> names, bool was_killed);
-  [[nodiscard]] bool should_rerun(const ProcessState& state, TestId id, const Event& event);
+  [[nodiscard]] bool should_rerun(const ProcessState& state, TestId id, const ProcessEvent& event);
   void close_test(const ProcessState& state, TestId id, AttemptReport report, Instant now);
   void close_in_file(const ProcessState& state, RecordId record_id, AttemptReport report,
                      Instant now);
@@ -171,9 +173,9 @@ class Run final : public Progress {
   void refuse(TestId id, AttemptReport report);
 
   const RunOptions options_;
-  Schedule schedule_;
+  TestScheduler schedule_;
   TestLedger ledger_;
-  std::map<std::string, Command> programs_;
+  std::map<std::string, LaunchSpec> programs_;
   std::vector<TestState> tests_;                           // by TestId
   std::map<std::string, RecordId, std::less<>> in_files_;  // records of pytest tests, by name
   // Maps the name of a pytest test to the entry in tests_ (a file or part of a file) that ran it.

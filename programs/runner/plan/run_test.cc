@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Scenario tests of Run: a table says how each process behaves, and the test checks the verdicts.
+// Scenario tests of LocalRun: a table says how each process behaves, and the test checks the
+// verdicts.
 #include "programs/runner/plan/run.h"
 
 #include <gtest/gtest.h>
@@ -26,7 +27,7 @@ ProcessExit exited(int code, int signal = 0) {
 // A fake machine that runs all processes instantly, with scripted outcomes.
 class Player {
  public:
-  explicit Player(runner::Run& run) : run_(run) {}
+  explicit Player(runner::LocalRun& run) : run_(run) {}
 
   // The outcome of each test as a function of the attempt number. Tests without an entry pass.
   std::map<std::string, std::function<Outcome(int)>> tests;
@@ -43,44 +44,44 @@ class Player {
   }
 
  private:
-  void run(const Process& process) {
+  void run(const TestProcessSpec& process) {
     std::string line;
     for (const std::string& name : process.names) {
       line += (line.empty() ? "" : " ") + name;
     }
     log.push_back(line);
     now_ = now_ + Duration::seconds(1);
-    run_.handle({Event::Type::kBegun, process.id, now_});
+    run_.handle({ProcessEvent::Type::kBegun, process.id, now_});
     for (const std::string& name : process.names) {
-      run_.handle({Event::Type::kStarted, process.id, now_, name});
+      run_.handle({ProcessEvent::Type::kStarted, process.id, now_, name});
       const auto crash = crashes.find(name);
       if (crash != crashes.end()) {
         const ProcessExit ending = crash->second;
         if (ending.signal == 9) {
           crashes.erase(crash);  // a SIGKILL from a user or the kernel happens only once
         }
-        run_.handle({Event::Type::kEnded, process.id, now_, {}, {}, {}, ending});
+        run_.handle({ProcessEvent::Type::kEnded, process.id, now_, {}, {}, {}, ending});
         return;
       }
       const Outcome outcome =
           tests.contains(name) ? tests[name](++attempts_[name]) : Outcome::kPassed;
-      run_.handle({Event::Type::kResult, process.id, now_, name, {}, report(outcome)});
+      run_.handle({ProcessEvent::Type::kResult, process.id, now_, name, {}, report(outcome)});
     }
-    run_.handle({Event::Type::kEnded, process.id, now_, {}, {}, {}, end});
+    run_.handle({ProcessEvent::Type::kEnded, process.id, now_, {}, {}, {}, end});
   }
 
-  runner::Run& run_;
+  runner::LocalRun& run_;
   std::map<std::string, int> attempts_;
   Instant now_;
 };
 
 // Adds tests of one GoogleTest program. With `from_ctest`, each also has its own command.
-void add_program(runner::Run& run, const std::vector<std::string>& names, bool from_ctest) {
-  Command program;
+void add_program(runner::LocalRun& run, const std::vector<std::string>& names, bool from_ctest) {
+  LaunchSpec program;
   program.words = {"program"};
   run.add_program("family", program);
   for (const std::string& name : names) {
-    runner::Test test;
+    runner::TestSpec test;
     test.name = test.case_name = name;
     test.family = "family";
     test.expected = Duration::millis(1);
@@ -94,9 +95,9 @@ void add_program(runner::Run& run, const std::vector<std::string>& names, bool f
   ASSERT_TRUE(run.begin().ok());
 }
 
-std::string verdicts(const runner::Run& run) {
+std::string verdicts(const runner::LocalRun& run) {
   std::string all;
-  for (const LedgerRecord& record : run.ledger().records()) {
+  for (const TestResultRecord& record : run.ledger().records()) {
     all += all.empty() ? "" : ", ";
     all += record.name + " " +
            (!record.is_done     ? "not run"
@@ -110,7 +111,7 @@ std::string verdicts(const runner::Run& run) {
 const std::vector<std::string> kNames = {"a", "b", "c"};
 
 TEST(run, a_crash_fails_only_the_running_test_and_the_remaining_tests_still_run) {
-  runner::Run run({1, 0, 0, {}}, {});
+  runner::LocalRun run({1, 0, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
   machine.crashes = {{"b", exited(0, 11)}};
@@ -120,7 +121,7 @@ TEST(run, a_crash_fails_only_the_running_test_and_the_remaining_tests_still_run)
 }
 
 TEST(run, a_test_counts_as_crashed_if_its_process_exits_with_zero_without_a_result) {
-  runner::Run run({1, 0, 0, {}}, {});
+  runner::LocalRun run({1, 0, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
   machine.crashes = {{"b", exited(0)}};
@@ -129,7 +130,7 @@ TEST(run, a_test_counts_as_crashed_if_its_process_exits_with_zero_without_a_resu
 }
 
 TEST(run, a_killed_test_is_retried_once) {
-  runner::Run run({1, 0, 0, {}}, {});
+  runner::LocalRun run({1, 0, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
   machine.crashes = {{"b", exited(0, 9)}};
@@ -139,7 +140,7 @@ TEST(run, a_killed_test_is_retried_once) {
 
 TEST(run, a_ctest_test_that_fails_in_a_batch_passes_if_its_separate_rerun_passes) {
   for (const bool alone_too : {false, true}) {
-    runner::Run run({1, 0, 0, {}}, {});
+    runner::LocalRun run({1, 0, 0, {}}, {});
     add_program(run, kNames, true);
     Player machine(run);
     machine.tests["b"] = [alone_too](int attempt) {
@@ -152,7 +153,7 @@ TEST(run, a_ctest_test_that_fails_in_a_batch_passes_if_its_separate_rerun_passes
 }
 
 TEST(run, a_passed_test_counts_as_failed_if_its_process_then_exits_with_an_error) {
-  runner::Run run({1, 0, 0, {}}, {});
+  runner::LocalRun run({1, 0, 0, {}}, {});
   add_program(run, {"a"}, false);
   Player machine(run);
   machine.end = exited(23);  // a leak was found
@@ -161,7 +162,7 @@ TEST(run, a_passed_test_counts_as_failed_if_its_process_then_exits_with_an_error
 }
 
 TEST(run, retries_distinguish_flaky_from_failed_tests) {
-  runner::Run run({1, 2, 0, {}}, {});
+  runner::LocalRun run({1, 2, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
   machine.tests["a"] = [](int attempt) {
@@ -175,9 +176,9 @@ TEST(run, retries_distinguish_flaky_from_failed_tests) {
 }
 
 TEST(run, fail_fast_starts_no_test_after_the_first_failure) {
-  runner::Run run({1, 0, 1, {}}, {});
+  runner::LocalRun run({1, 0, 1, {}}, {});
   for (const std::string& name : kNames) {
-    runner::Test test;
+    runner::TestSpec test;
     test.name = name;
     test.command.words = {name};
     run.add_test(test);
@@ -191,8 +192,8 @@ TEST(run, fail_fast_starts_no_test_after_the_first_failure) {
 }
 
 TEST(run, a_failed_setup_fails_the_tests_that_depend_on_it) {
-  runner::Run run({1, 0, 0, {}}, {});
-  std::vector<runner::Test> tests(4);
+  runner::LocalRun run({1, 0, 0, {}}, {});
+  std::vector<runner::TestSpec> tests(4);
   tests[0].refusal = "not built";
   tests[1].needs = {0};
   tests[2].after = {0, 1};
@@ -210,7 +211,7 @@ TEST(run, a_failed_setup_fails_the_tests_that_depend_on_it) {
 
 TEST(run, a_disabled_test_is_not_run_with_the_others_of_its_program) {
   for (const bool from_ctest : {false, true}) {
-    runner::Run run({1, 0, 0, {}}, {});
+    runner::LocalRun run({1, 0, 0, {}}, {});
     add_program(run, {"DISABLED_a", "b", "DISABLED_c", "d"}, from_ctest);
     Player machine(run);
     machine.run_all();
@@ -219,16 +220,16 @@ TEST(run, a_disabled_test_is_not_run_with_the_others_of_its_program) {
 }
 
 TEST(run, an_interrupt_leaves_no_failures) {
-  runner::Run run({2, 0, 0, {}}, {});
-  runner::Test test;
+  runner::LocalRun run({2, 0, 0, {}}, {});
+  runner::TestSpec test;
   test.name = "a";
   test.command.words = {"a"};
   run.add_test(test);
   const auto process = run.next_process();
   ASSERT_TRUE(process);
   run.interrupt();
-  run.handle({Event::Type::kResult, process->id, {}, "", {}, report(Outcome::kCrashed)});
-  run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 2)});
+  run.handle({ProcessEvent::Type::kResult, process->id, {}, "", {}, report(Outcome::kCrashed)});
+  run.handle({ProcessEvent::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 2)});
   EXPECT_EQ(verdicts(run), "a not run");
   EXPECT_TRUE(run.is_over());
 }
@@ -238,15 +239,15 @@ TEST(run, an_interrupt_leaves_no_failures) {
 FileShard file(const std::string& name) { return {name, {}, false, {}, 0, {}}; }
 
 TEST(run, the_remaining_tests_of_a_file_run_in_a_new_process_after_a_crash) {
-  runner::Run run({1, 0, 0, {}}, {});
+  runner::LocalRun run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   auto process = run.next_process();
   ASSERT_TRUE(process);
-  run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a", "f::b", "f::c", "f::d"}});
-  run.handle({Event::Type::kStarted, process->id, {}, "f::a"});
-  run.handle({Event::Type::kResult, process->id, {}, "f::a", {}, report(Outcome::kPassed)});
-  run.handle({Event::Type::kStarted, process->id, {}, "f::b"});
-  run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
+  run.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"f::a", "f::b", "f::c", "f::d"}});
+  run.handle({ProcessEvent::Type::kStarted, process->id, {}, "f::a"});
+  run.handle({ProcessEvent::Type::kResult, process->id, {}, "f::a", {}, report(Outcome::kPassed)});
+  run.handle({ProcessEvent::Type::kStarted, process->id, {}, "f::b"});
+  run.handle({ProcessEvent::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
   process = run.next_process();
   ASSERT_TRUE(process);
   EXPECT_EQ(process->names, (std::vector<std::string>{"f::c", "f::d"}));
@@ -254,36 +255,36 @@ TEST(run, the_remaining_tests_of_a_file_run_in_a_new_process_after_a_crash) {
 }
 
 TEST(run, a_discovered_test_that_reports_no_result_counts_as_failed) {
-  runner::Run run({1, 0, 0, {}}, {});
+  runner::LocalRun run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   const auto process = run.next_process();
-  run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a"}});
-  run.handle({Event::Type::kComplete, process->id, {}});
+  run.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"f::a"}});
+  run.handle({ProcessEvent::Type::kComplete, process->id, {}});
   EXPECT_EQ(verdicts(run), "f::a failed");
 }
 
 TEST(run, a_crash_while_importing_a_test_file_marks_the_file_as_crashed) {
-  runner::Run run({1, 0, 0, {}}, {});
+  runner::LocalRun run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   const auto process = run.next_process();
-  run.handle({Event::Type::kBegun, process->id, {}});
-  run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
+  run.handle({ProcessEvent::Type::kBegun, process->id, {}});
+  run.handle({ProcessEvent::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
   EXPECT_EQ(verdicts(run), "f crashed");
   EXPECT_TRUE(run.is_over());
 }
 
 TEST(run, a_ready_worker_gets_the_next_test_file_before_it_reports_its_last_result) {
-  runner::Run run({1, 0, 0, {}}, {});
+  runner::LocalRun run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   run.add_file(file("g"));
   const auto first = run.next_process();
   EXPECT_FALSE(run.next_process());
-  run.handle({Event::Type::kReady, first->id, {}});
+  run.handle({ProcessEvent::Type::kReady, first->id, {}});
   const auto second = run.next_process();
   ASSERT_TRUE(second);
   EXPECT_EQ(second->slot, first->slot);
-  run.handle({Event::Type::kComplete, first->id, {}});
-  run.handle({Event::Type::kReturned, second->id, {}});
+  run.handle({ProcessEvent::Type::kComplete, first->id, {}});
+  run.handle({ProcessEvent::Type::kReturned, second->id, {}});
   EXPECT_EQ(run.next_process()->file, "g");  // its worker died before starting it
 }
 

@@ -7,7 +7,7 @@
 
 namespace quorate::runner {
 
-RunVerdict conclude(const Progress& run) {
+RunVerdict conclude(const RunProgressView& run) {
   const TestLedger& ledger = run.ledger();
   // kLost means that the test's workers died, which says nothing about the tested code. Such a test
   // makes the run incomplete rather than failed.
@@ -15,7 +15,7 @@ RunVerdict conclude(const Progress& run) {
     return RunVerdict::kFailed;
   }
   const bool has_all = std::all_of(ledger.records().begin(), ledger.records().end(),
-                                   [](const LedgerRecord& record) { return record.is_done; });
+                                   [](const TestResultRecord& record) { return record.is_done; });
   if (ledger.failures() > 0 || !has_all || !run.is_complete()) {
     return RunVerdict::kIncomplete;
   }
@@ -38,7 +38,7 @@ AttemptReport loss_of_session(size_t tests) {
   return report;
 }
 
-std::optional<AttemptReport> failure_of_session(const Event& ended) {
+std::optional<AttemptReport> failure_of_session(const ProcessEvent& ended) {
   if (ended.ending.exit_code == 0 && ended.ending.signal == 0) {
     return std::nullopt;
   }

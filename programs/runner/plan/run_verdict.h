@@ -23,7 +23,7 @@ enum class RunVerdict : uint8_t {
   kEmpty,       // there is no test
 };
 
-[[nodiscard]] RunVerdict conclude(const Progress& run);
+[[nodiscard]] RunVerdict conclude(const RunProgressView& run);
 
 // A pytest failure that belongs to no particular test is reported under this name.
 inline constexpr std::string_view kPytestSession = "pytest session";
@@ -34,6 +34,6 @@ inline constexpr int kRepetitionsMax = 10;
 // Returns the failure to record when kRepetitionsMax is exhausted.
 [[nodiscard]] AttemptReport loss_of_session(size_t tests);
 // Returns a failure if a pytest process exited abnormally while it was not running a test file.
-[[nodiscard]] std::optional<AttemptReport> failure_of_session(const Event& ended);
+[[nodiscard]] std::optional<AttemptReport> failure_of_session(const ProcessEvent& ended);
 
 }  // namespace quorate::runner

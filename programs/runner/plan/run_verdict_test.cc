@@ -24,24 +24,24 @@ AttemptReport report_with(Outcome outcome) {
 // true outcome of each test.
 class RandomPytest {
  public:
-  RandomPytest(runner::Run& run, Prng& prng)
+  RandomPytest(runner::LocalRun& run, Prng& prng)
       : run_(run), prng_(prng), rarity_(2 + prng.below(30)) {}
 
-  void play(const Process& process) {
+  void play(const TestProcessSpec& process) {
     if (happens()) {
-      run_.handle({Event::Type::kReturned, process.id, {}});
+      run_.handle({ProcessEvent::Type::kReturned, process.id, {}});
       return;
     }
-    run_.handle({Event::Type::kBegun, process.id, {}});
+    run_.handle({ProcessEvent::Type::kBegun, process.id, {}});
     if (happens()) {
       has_passed_[process.file] = false;
       crash(process);
       return;
     }
     const std::vector<std::string> names = collect(process);
-    run_.handle({Event::Type::kFound, process.id, {}, {}, names});
+    run_.handle({ProcessEvent::Type::kFound, process.id, {}, {}, names});
     for (const std::string& name : names) {
-      run_.handle({Event::Type::kStarted, process.id, {}, name});
+      run_.handle({ProcessEvent::Type::kStarted, process.id, {}, name});
       if (happens()) {
         crash(process);
         return;
@@ -49,10 +49,10 @@ class RandomPytest {
       if (!happens()) {
         has_passed_[name] = !happens();
         const Outcome outcome = has_passed_[name] ? Outcome::kPassed : Outcome::kFailed;
-        run_.handle({Event::Type::kResult, process.id, {}, name, {}, report_with(outcome)});
+        run_.handle({ProcessEvent::Type::kResult, process.id, {}, name, {}, report_with(outcome)});
       }
     }
-    run_.handle({Event::Type::kComplete, process.id, {}});
+    run_.handle({ProcessEvent::Type::kComplete, process.id, {}});
   }
 
   [[nodiscard]] bool have_all_passed() const {
@@ -63,7 +63,7 @@ class RandomPytest {
  private:
   bool happens() { return prng_.below(rarity_) == 0; }
 
-  std::vector<std::string> collect(const Process& process) {
+  std::vector<std::string> collect(const TestProcessSpec& process) {
     std::vector<std::string> names;
     for (const std::string function : {"::a", "::b", "::c"}) {
       const std::string name =
@@ -77,14 +77,14 @@ class RandomPytest {
     return names;
   }
 
-  void crash(const Process& process) {
+  void crash(const TestProcessSpec& process) {
     constexpr int kSignals[] = {0, 9, 11};
     ProcessExit ending;
     ending.signal = kSignals[prng_.below(3)];
-    run_.handle({Event::Type::kEnded, process.id, {}, {}, {}, {}, ending});
+    run_.handle({ProcessEvent::Type::kEnded, process.id, {}, {}, {}, {}, ending});
   }
 
-  runner::Run& run_;
+  runner::LocalRun& run_;
   Prng& prng_;
   const uint64_t rarity_;
   std::map<std::string, bool> has_passed_;
@@ -95,7 +95,7 @@ TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed
   for (uint64_t round = 0; round < 3'000; ++round) {
     Prng prng(quorate::testing::seed(round));
     const auto below = [&prng](uint64_t bound) { return static_cast<uint32_t>(prng.below(bound)); };
-    runner::Run run({1 + below(3), below(3), below(2), {}}, {});
+    runner::LocalRun run({1 + below(3), below(3), below(2), {}}, {});
     for (const char* const name : {"f", "g"}) {
       run.add_file({name, {}, false, {}, 0, {}});
     }
@@ -117,14 +117,14 @@ TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed
 
 // Simulates one run of a suite and removes the reported tests from `missing`. Returns the failed
 // tests, including "" if the command itself failed.
-std::set<std::string> play_suite(runner::Run& run, const Process& process, Prng& prng,
+std::set<std::string> play_suite(runner::LocalRun& run, const TestProcessSpec& process, Prng& prng,
                                  std::set<std::string>& missing) {
   std::set<std::string> failed;
   for (const std::string name : {"p::a", "p::b", "p"}) {
     const uint64_t fate = prng.below(6);  // 0: the test is missing; 1: it fails
     if (fate == 1 || (fate > 1 && name != "p")) {
       const AttemptReport report = report_with(fate == 1 ? Outcome::kFailed : Outcome::kPassed);
-      run.handle({Event::Type::kResult, process.id, {}, name, {}, report});
+      run.handle({ProcessEvent::Type::kResult, process.id, {}, name, {}, report});
       missing.erase(name);
     }
     if (fate == 1) {
@@ -132,7 +132,7 @@ std::set<std::string> play_suite(runner::Run& run, const Process& process, Prng&
     }
   }
   const Outcome outcome = prng.below(4) == 0 ? Outcome::kFailed : Outcome::kPassed;
-  run.handle({Event::Type::kEnded, process.id, {}, {}, {}, report_with(outcome)});
+  run.handle({ProcessEvent::Type::kEnded, process.id, {}, {}, {}, report_with(outcome)});
   if (is_failure(outcome)) {
     failed.insert("");
   }
@@ -143,8 +143,8 @@ TEST(conclusion, a_retried_suite_passes_only_if_its_last_attempt_passes_all_earl
   std::map<RunVerdict, size_t> seen;
   for (uint64_t round = 0; round < 2'000; ++round) {
     Prng prng(quorate::testing::seed(round));
-    runner::Run run({1, static_cast<uint32_t>(prng.below(3)), 0, {}}, {});
-    runner::Test suite;
+    runner::LocalRun run({1, static_cast<uint32_t>(prng.below(3)), 0, {}}, {});
+    runner::TestSpec suite;
     suite.name = "tool";
     suite.command.adapter = "any";
     run.add_test(suite);
@@ -168,13 +168,13 @@ TEST(conclusion, a_retried_suite_passes_only_if_its_last_attempt_passes_all_earl
 }
 
 TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
-  runner::Run run({1, 0, 0, {}}, {});
+  runner::LocalRun run({1, 0, 0, {}}, {});
   EXPECT_EQ(conclude(run), RunVerdict::kEmpty);
   run.add_file({"f", {}, false, {}, 0, {}});
   const auto process = run.next_process();
-  run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a"}});
+  run.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"f::a"}});
   run.stop();
-  run.handle({Event::Type::kComplete, process->id, {}});
+  run.handle({ProcessEvent::Type::kComplete, process->id, {}});
   EXPECT_EQ(conclude(run), RunVerdict::kIncomplete);
 }
 

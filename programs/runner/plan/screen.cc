@@ -63,7 +63,7 @@ std::string indented(std::string_view text, size_t columns) {
   return all;
 }
 
-std::string files_in_words(const Progress& run) {
+std::string files_in_words(const RunProgressView& run) {
   return in_words(run.files(), run.has_suites() ? "command" : "file");
 }
 
@@ -102,7 +102,7 @@ std::string ScreenFormatter::opening() const {
   return text + (expected == Duration() ? "" : ", about " + in_words(expected)) + "\n";
 }
 
-std::string ScreenFormatter::reason_of_flaky(const LedgerRecord& record) const {
+std::string ScreenFormatter::reason_of_flaky(const TestResultRecord& record) const {
   const Attempt& first = record.attempts.front();
   const std::string reason = reason_of(first.report);
   std::string text;
@@ -125,7 +125,7 @@ std::string ScreenFormatter::lost(const std::string& worker, size_t tests) const
 }
 
 std::string ScreenFormatter::update_text(RecordId test) const {
-  const LedgerRecord& record = run_.ledger().records()[test];
+  const TestResultRecord& record = run_.ledger().records()[test];
   const AttemptReport& report =
       record.is_flaky() ? record.attempts.front().report : record.attempts.back().report;
   const std::string_view word = record.is_flaky() ? "FLAKY" : word_of(report.outcome);
@@ -168,8 +168,8 @@ std::string ScreenFormatter::time_left(Instant now) const {
   return in_words(left) + " left";
 }
 
-// Returns the progress bar. Progress is measured in expected running time if durations from earlier
-// runs are known, and otherwise by the number of finished tests or files.
+// Returns the progress bar. RunProgressView is measured in expected running time if durations from
+// earlier runs are known, and otherwise by the number of finished tests or files.
 std::string ScreenFormatter::bar(Instant now) const {
   const size_t width = tty_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
   const int64_t expected = run_.expected().nanos();
@@ -301,7 +301,7 @@ std::string ScreenFormatter::progress(Instant now) const {
 std::string counts_in_words(const TestLedger& ledger) {
   const size_t flaky = static_cast<size_t>(
       std::count_if(ledger.records().begin(), ledger.records().end(),
-                    [](const LedgerRecord& record) { return record.is_flaky(); }));
+                    [](const TestResultRecord& record) { return record.is_flaky(); }));
   const size_t expected = ledger.count(Outcome::kExpectedFailure);
   const size_t unexpected = ledger.count(Outcome::kUnexpectedPass);
   const std::pair<size_t, std::string> parts[] = {
@@ -326,7 +326,7 @@ std::string counts_in_words(const TestLedger& ledger) {
 std::string ScreenFormatter::failures() const {
   std::string text;
   size_t shown = 0;
-  for (const LedgerRecord& record : run_.ledger().records()) {
+  for (const TestResultRecord& record : run_.ledger().records()) {
     if (!record.has_failed() || ++shown > kListedFailuresMax) {
       continue;
     }
@@ -344,7 +344,7 @@ std::string ScreenFormatter::failures() const {
 
 std::string ScreenFormatter::flaky() const {
   std::string text;
-  for (const LedgerRecord& record : run_.ledger().records()) {
+  for (const TestResultRecord& record : run_.ledger().records()) {
     if (record.is_flaky()) {
       text += label("flaky", Colour::kYellow) + plain_text(record.name) + "\n";
     }
@@ -353,8 +353,8 @@ std::string ScreenFormatter::flaky() const {
 }
 
 std::string ScreenFormatter::slowest() const {
-  const LedgerRecord* slowest = nullptr;
-  for (const LedgerRecord& record : run_.ledger().records()) {
+  const TestResultRecord* slowest = nullptr;
+  for (const TestResultRecord& record : run_.ledger().records()) {
     const bool counts = record.is_done && (slowest == nullptr ||
                                            record.report().duration > slowest->report().duration);
     if (counts) {

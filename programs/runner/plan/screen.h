@@ -25,7 +25,7 @@ struct TerminalInfo {
 
 class ScreenFormatter {
  public:
-  ScreenFormatter(const Progress& run, TerminalInfo info, Instant began)
+  ScreenFormatter(const RunProgressView& run, TerminalInfo info, Instant began)
       : run_(run), tty_(info), began_(began) {}
 
   void resize(size_t width, size_t height);
@@ -49,13 +49,13 @@ class ScreenFormatter {
   [[nodiscard]] std::string bar(Instant now) const;
   [[nodiscard]] std::string running_line(const RunningTest& running, Instant now) const;
   [[nodiscard]] std::string worker_lines(Instant now, size_t max) const;
-  [[nodiscard]] std::string reason_of_flaky(const LedgerRecord& record) const;
+  [[nodiscard]] std::string reason_of_flaky(const TestResultRecord& record) const;
   [[nodiscard]] std::string time_left(Instant now) const;
   [[nodiscard]] std::string failures() const;
   [[nodiscard]] std::string flaky() const;
   [[nodiscard]] std::string slowest() const;
 
-  const Progress& run_;
+  const RunProgressView& run_;
   TerminalInfo tty_;
   const Instant began_;
 };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test describes a test to run, and AttemptReport holds the result of one attempt to run it. The
-// processes that execute tests are described in process.h.
+// TestSpec describes a test to run, and AttemptReport holds the result of one attempt to run it.
+// The processes that execute tests are described in process.h.
 //
 // These types are shared by the planner, the ProcessPool and the reports. They do not depend on how
 // a process is started or where a result is shown.
@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "base/time.h"
-#include "programs/runner/plan/resources.h"
+#include "programs/runner/plan/resource_pool.h"
 
 namespace quorate::runner {
 
@@ -49,7 +49,7 @@ struct VerdictRules {
 };
 
 // How a process is started and judged.
-struct Command {
+struct LaunchSpec {
   // The program and its arguments. Empty if there is no program.
   std::vector<std::string> words;
   std::string folder;                      // working directory; empty: the current one
@@ -59,12 +59,12 @@ struct Command {
   std::string input;    // contents of its standard input
   Duration time_limit;  // zero: none
   VerdictRules rules;
-  // The name of an Adapter, such as "go", or empty. A command with an adapter is called a suite: it
-  // runs many tests, and the adapter extracts their results from its output or report files.
+  // The name of a ToolAdapter, such as "go", or empty. A command with an adapter is called a suite:
+  // it runs many tests, and the adapter extracts their results from its output or report files.
   std::string adapter;
   std::string reports;  // glob for the report files of a suite
 
-  bool operator==(const Command&) const = default;
+  bool operator==(const LaunchSpec&) const = default;
 };
 
 // The index of a test in its plan.
@@ -72,10 +72,10 @@ using TestId = uint32_t;
 
 // Everything that is known about a test before it runs. A suite or a pytest file counts as one test
 // here, because its tests are not known until it runs.
-struct Test {
+struct TestSpec {
   std::string name;
   // The command that runs only this test. If empty, the program named by `family` runs the test.
-  Command command;
+  LaunchSpec command;
   // Identifies the GoogleTest program that contains the test. Tests with the same family may share
   // a process. Empty if the test always runs in a process of its own.
   std::string family;
@@ -90,7 +90,7 @@ struct Test {
   uint32_t slots = 1;
   bool is_serial = false;  // no other test may run at the same time
   std::vector<std::string> locks;
-  std::vector<ResourceGroup> groups;
+  std::vector<RequirementGroup> groups;
   std::vector<TestId> after;      // tests that must finish first
   std::vector<TestId> needs;      // tests that must pass first
   std::vector<TestId> cleans_up;  // setup tests of the fixtures that this test cleans up

@@ -127,7 +127,8 @@ void RemoteRunTracker::end(Task& task, const TaskUpdate& update, Instant now) {
   ++ended_;
   expected_left_ = expected_left_ - task.expected;
   const auto found = batches_.find(task.token);
-  Batch batch = found == batches_.end() ? Batch{update.worker, 0, now, {}} : found->second;
+  WorkerBatch batch =
+      found == batches_.end() ? WorkerBatch{update.worker, 0, now, {}} : found->second;
   if (task.is_repetition) {
     end_repetition(update);
     return;
@@ -163,8 +164,9 @@ void RemoteRunTracker::end_repetition(const TaskUpdate& update) {
   if (!update.report || !is_failure(update.report->outcome)) {
     return;
   }
-  const auto failed = std::find_if(update.records.begin(), update.records.end(),
-                                   [](const LedgerRecord& record) { return record.has_failed(); });
+  const auto failed =
+      std::find_if(update.records.begin(), update.records.end(),
+                   [](const TestResultRecord& record) { return record.has_failed(); });
   AttemptReport report = *update.report;
   if (failed != update.records.end()) {
     report.output = failed->report().output;
@@ -180,10 +182,10 @@ void RemoteRunTracker::end_repetition(const TaskUpdate& update) {
 // "test_a[12:00:01]" and "test_a[12:00:05]". An unknown name is therefore matched to the next test
 // that has the same function name and no result yet.
 std::vector<RecordId> RemoteRunTracker::match(const Task& task,
-                                              const std::vector<LedgerRecord>& records) {
+                                              const std::vector<TestResultRecord>& records) {
   const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
   std::set<std::string_view> reported;
-  for (const LedgerRecord& record : records) {
+  for (const TestResultRecord& record : records) {
     reported.insert(record.name);
   }
   std::multimap<std::string, RecordId> missing;
@@ -194,7 +196,7 @@ std::vector<RecordId> RemoteRunTracker::match(const Task& task,
     }
   }
   std::vector<RecordId> tests;
-  for (const LedgerRecord& record : records) {
+  for (const TestResultRecord& record : records) {
     const auto [first, end] = missing.equal_range(function_of(record.name));
     const bool is_renamed = first != end && !names_.contains(record.name);
     tests.push_back(is_renamed ? first->second : test_named(record.name));
@@ -208,10 +210,10 @@ std::vector<RecordId> RemoteRunTracker::match(const Task& task,
 // Records the result of each test of a task that ran several tests. The worker reports start times
 // relative to the start of the task; this function converts them to the client's clock.
 void RemoteRunTracker::close_records(const Task& task, const TaskUpdate& update,
-                                     const Batch& batch) {
+                                     const WorkerBatch& batch) {
   const std::vector<RecordId> tests = match(task, update.records);
   for (size_t number = 0; number < tests.size(); ++number) {
-    const LedgerRecord& record = update.records[number];
+    const TestResultRecord& record = update.records[number];
     const RecordId test = tests[number];
     if (ledger_.records()[test].is_done || !record.is_done) {
       continue;
@@ -239,7 +241,7 @@ void RemoteRunTracker::close_records(const Task& task, const TaskUpdate& update,
       report.message = "the worker reported no result for this test";
       // If the worker has a result for the test's whole file, use that as the explanation. For
       // example, pytest.importorskip() skips the file if the worker lacks a package.
-      for (const LedgerRecord& file : update.records) {
+      for (const TestResultRecord& file : update.records) {
         if (file.is_done && ledger_.records()[test].name.starts_with(file.name + "::")) {
           report.message =
               "pytest on the worker could not collect this test's file: " + file.report().message;

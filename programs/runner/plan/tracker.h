@@ -44,11 +44,11 @@ struct TaskUpdate {
   bool is_flaky = false;     // it failed before it succeeded
   // Earlier failed attempts. Their start times are relative to the latest attempt, and so negative.
   std::vector<Attempt> failures = {};
-  std::vector<LedgerRecord> records = {};  // individual results of a task with several tests
-  bool has_records = false;                // `records` is valid, even if empty
+  std::vector<TestResultRecord> records = {};  // individual results of a task with several tests
+  bool has_records = false;                    // `records` is valid, even if empty
 };
 
-class RemoteRunTracker final : public Progress {
+class RemoteRunTracker final : public RunProgressView {
  public:
   RemoteRunTracker() : ledger_(UINT32_MAX) {}
 
@@ -113,7 +113,7 @@ class RemoteRunTracker final : public Progress {
     bool is_repetition = false;
   };
   // Tasks that one worker runs one after the other.
-  struct Batch {
+  struct WorkerBatch {
     std::string worker;
     uint32_t slot = 0;
     Instant next;  // start time of the test that is running now
@@ -124,18 +124,18 @@ class RemoteRunTracker final : public Progress {
   void stop(Task& task, TaskPosition position);
   void end(Task& task, const TaskUpdate& update, Instant now);
   void end_repetition(const TaskUpdate& update);
-  void close_records(const Task& task, const TaskUpdate& update, const Batch& batch);
+  void close_records(const Task& task, const TaskUpdate& update, const WorkerBatch& batch);
   [[nodiscard]] std::vector<RecordId> match(const Task& task,
-                                            const std::vector<LedgerRecord>& records);
+                                            const std::vector<TestResultRecord>& records);
   [[nodiscard]] RecordId test_named(const std::string& name);
   [[nodiscard]] uint32_t free_slot(const std::string& worker) const;
 
   TestLedger ledger_;
   std::vector<Task> tasks_;  // indexed by position - 1
   size_t ended_ = 0;
-  std::map<std::string, Batch> batches_;   // by batch_of(); only batches with running tasks
-  std::map<std::string, RecordId> names_;  // records by test name
-  std::vector<WorkerState> workers_;       // sorted by name
+  std::map<std::string, WorkerBatch> batches_;  // by batch_of(); only batches with running tasks
+  std::map<std::string, RecordId> names_;       // records by test name
+  std::vector<WorkerState> workers_;            // sorted by name
   // For each worker, the number of unfinished tasks that the cluster has reassigned since the last
   // take_workers(). The message about a lost worker must count these tasks too, because the
   // reassignments may be reported before the loss of the worker.

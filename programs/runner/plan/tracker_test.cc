@@ -71,7 +71,7 @@ TEST(tracker, a_stopped_run_records_the_files_that_did_not_run) {
     (void)tracker.add_task({}, {}, file);
   }
   TaskUpdate whole = ended(1, "w", "7-1-50", Outcome::kPassed);
-  LedgerRecord& record = whole.records.emplace_back();
+  TestResultRecord& record = whole.records.emplace_back();
   record.name = "a.py::test";
   record.is_done = true;
   record.attempts.resize(1);
@@ -80,7 +80,7 @@ TEST(tracker, a_stopped_run_records_the_files_that_did_not_run) {
   tracker.record_progress({whole, cancelled}, at(0));
   tracker.record_rest({"d.py"});
   std::string rest;
-  for (const LedgerRecord& each : tracker.ledger().records()) {
+  for (const TestResultRecord& each : tracker.ledger().records()) {
     rest += each.is_done ? "" : each.name + " ";
   }
   EXPECT_EQ(rest, "b.py c.py d.py ");
@@ -107,7 +107,7 @@ TEST(tracker, the_record_of_a_flaky_test_names_the_worker_on_which_it_failed) {
   failure.worker = "build-3";
   update.failures = {failure};
   tracker.record_progress({update}, at(0));
-  const LedgerRecord& record = tracker.ledger().records()[0];
+  const TestResultRecord& record = tracker.ledger().records()[0];
   EXPECT_TRUE(record.is_flaky());
   EXPECT_EQ(record.attempts[0].worker, "build-3");
   EXPECT_EQ(record.attempts[1].attempt, "7-1-60");
@@ -148,7 +148,7 @@ TEST(tracker, a_task_may_consist_of_several_tests) {
   (void)tracker.add_task({}, {});
   TaskUpdate group = ended(1, "w", "7-1-50", Outcome::kFailed);
   for (const char* name : {"setup", "uses it"}) {
-    LedgerRecord& record = group.records.emplace_back();
+    TestResultRecord& record = group.records.emplace_back();
     record.name = name;
     record.is_done = true;
     record.attempts.resize(1);

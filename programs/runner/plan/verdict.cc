@@ -145,7 +145,7 @@ AttemptReport report_of_crash(AttemptReport response, const ProcessExit& ending,
   return response;
 }
 
-Environment environment_of(const Command& command, const Environment& inherited) {
+Environment environment_of(const LaunchSpec& command, const Environment& inherited) {
   Environment environment = inherited;
   for (const std::string& each : command.environment) {
     const size_t equals = each.find('=');

@@ -48,7 +48,7 @@ inline constexpr std::string_view kCannotRun = "cannot run ";
 using Environment = std::map<std::string, std::string, std::less<>>;
 
 // Returns `inherited` with the command's additions and modifications applied.
-[[nodiscard]] Environment environment_of(const Command& command, const Environment& inherited);
+[[nodiscard]] Environment environment_of(const LaunchSpec& command, const Environment& inherited);
 
 // Fills in the source location, message and detail of a failed test from its output, unless they
 // are already set. Recognizes the formats of GoogleTest, Catch2, doctest and assert(). For other

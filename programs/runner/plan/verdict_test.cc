@@ -78,7 +78,7 @@ TEST(verdict, pass_and_fail_rules_have_the_same_precedence_as_in_ctest) {
 
 TEST(environment, modifications_are_applied_after_the_variables_are_set) {
   const Environment inherited = {{"PATH", "/bin"}, {"HOME", "/root"}, {"A", "old"}};
-  Command command;
+  LaunchSpec command;
   command.environment = {"A=1", "LIST=x"};
   command.modifications = {"PATH=path_list_prepend:/mine",
                            "PATH=path_list_append:/last",

@@ -18,9 +18,9 @@ namespace lock = service::lock;
 // ";", happen one second apart, and use domain 2. An event is one of:
 //   OWNER TOKEN LOCK...   a grant; the prefix "r:" marks a shared lock, "p:" permits
 //   OWNER lost SECONDS    a request sent SECONDS ago reports that the owner's lease is lost
-TokenChecker::Kind tell(const std::string& explanation) {
-  TokenChecker given;
-  TokenChecker::Kind last = TokenChecker::Kind::kNew;
+TokenUniquenessChecker::GrantKind tell(const std::string& explanation) {
+  TokenUniquenessChecker given;
+  TokenUniquenessChecker::GrantKind last = TokenUniquenessChecker::GrantKind::kNew;
   Instant now;
   std::istringstream lines(explanation);
   for (std::string line; std::getline(lines, line, ';');) {
@@ -54,12 +54,12 @@ TokenChecker::Kind tell(const std::string& explanation) {
 struct GivenRow {
   const char* name;
   const char* explanation;
-  TokenChecker::Kind kind;
+  TokenUniquenessChecker::GrantKind kind;
 };
 
-constexpr TokenChecker::Kind kNew = TokenChecker::Kind::kNew;
-constexpr TokenChecker::Kind kEntered = TokenChecker::Kind::kEntered;
-constexpr TokenChecker::Kind kTwice = TokenChecker::Kind::kTwice;
+constexpr TokenUniquenessChecker::GrantKind kNew = TokenUniquenessChecker::GrantKind::kNew;
+constexpr TokenUniquenessChecker::GrantKind kEntered = TokenUniquenessChecker::GrantKind::kEntered;
+constexpr TokenUniquenessChecker::GrantKind kTwice = TokenUniquenessChecker::GrantKind::kTwice;
 
 const GivenRow kGivenRows[] = {
     {"each has its own", "a 1 x; b 2 x; a 3 y", kNew},
@@ -101,7 +101,7 @@ TEST(token_checker, tokens_are_classified_as_new_reentered_or_granted_twice) {
 
 TEST(token_checker, a_lock_counts_as_reentered_only_if_its_owner_held_it_continuously) {
   const auto explanation = [](bool is_lost, bool is_taken) {
-    TokenChecker given;
+    TokenUniquenessChecker given;
     lock::Acquire asked{.who = {lock::DomainId(2), "a"}, .items = {{.name = "x"}}};
     EXPECT_EQ(given.note(GroupId(1), asked, Token(1), Instant()), kNew);
     if (is_lost) {
@@ -122,7 +122,7 @@ TEST(token_checker, a_lock_counts_as_reentered_only_if_its_owner_held_it_continu
 }
 
 TEST(token_checker, fencing_tokens_are_tracked_separately_per_raft_group) {
-  TokenChecker given;
+  TokenUniquenessChecker given;
   const lock::Acquire asked{.who = {lock::DomainId(1), "a"}, .items = {{.name = "x"}}};
   EXPECT_EQ(given.note(GroupId(1), asked, Token(1), Instant()), kNew);
   EXPECT_EQ(given.note(GroupId(2), asked, Token(1), Instant()), kNew);

@@ -359,7 +359,7 @@ void IndexWorkload::restart_watch(Client& client, LockFrontend& via) {
   const uint64_t step = client.step;
   via.kv().stats_of(
       kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
-      [this, &client, step](const Result<kv::Usage>& usage, const state::AnswerOrigin&) {
+      [this, &client, step](const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
         if (client.step != step) {
           return;
         }

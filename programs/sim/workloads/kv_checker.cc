@@ -78,7 +78,7 @@ std::string KvChecker::judge() const {
   return "";
 }
 
-std::string KvChecker::judge(const CommittedHistory& truth, const Group& group) const {
+std::string KvChecker::judge(const CommittedHistory& truth, const GroupObservations& group) const {
   CheckContext it{truth, group, {}, {}};
   std::multimap<uint64_t, const ObservedLookup*> searches;
   for (const ObservedLookup& search : group.searches) {
@@ -97,7 +97,7 @@ std::string KvChecker::judge(const CommittedHistory& truth, const Group& group) 
       why = judge(it, what[i]);
     }
   };
-  all(group.told);
+  all(group.observed_writes);
   all(group.got);
   all(group.refusals);
   all(group.watched);
@@ -107,7 +107,7 @@ std::string KvChecker::judge(const CommittedHistory& truth, const Group& group) 
 // Applies the change with this revision to the checker's model of the keyspace, and checks that the
 // change was valid. Returns a description of the violation, or "".
 std::string KvChecker::happen(CheckContext& it, uint64_t revision) const {
-  const Event& event = it.truth.events[revision - 1];
+  const CommittedChange& event = it.truth.events[revision - 1];
   if (!event.is_ours || !is_of_a_key(event.kind)) {
     return "";
   }
@@ -125,9 +125,9 @@ std::string KvChecker::happen(CheckContext& it, uint64_t revision) const {
     }
   }
   if (before != it.keys.end()) {
-    const StoreValue& old = value_of(before->second.value);
+    const WrittenDocument& old = value_of(before->second.value);
     if (old.owner) {
-      for (OwnershipRange& range : it.ownerships[*old.owner]) {
+      for (UniqueValueInterval& range : it.ownerships[*old.owner]) {
         if (range.key == event.key) {
           range.end = std::min(range.end, revision);
         }
@@ -139,7 +139,7 @@ std::string KvChecker::happen(CheckContext& it, uint64_t revision) const {
     return "";
   }
   std::string why = judge_put(it, revision);
-  const StoreValue& value = value_of(event.value);
+  const WrittenDocument& value = value_of(event.value);
   if (value.owner) {
     it.ownerships[*value.owner].push_back({.key = event.key, .begin = revision});
   }
@@ -148,8 +148,8 @@ std::string KvChecker::happen(CheckContext& it, uint64_t revision) const {
 }
 
 std::string KvChecker::judge_put(const CheckContext& it, uint64_t revision) const {
-  const Event& event = it.truth.events[revision - 1];
-  const StoreValue& value = value_of(event.value);
+  const CommittedChange& event = it.truth.events[revision - 1];
+  const WrittenDocument& value = value_of(event.value);
   for (const auto& [key, live] : it.keys) {
     if (value.owner && value_of(live.value).owner == value.owner && live.expires > event.at) {
       return key + " and " + event.key + " have the same value in a unique index" + at(revision);
@@ -161,7 +161,8 @@ std::string KvChecker::judge_put(const CheckContext& it, uint64_t revision) cons
   if (value.part != 0) {
     const uint64_t other = value.part == 1 ? revision + 1 : revision - 1;
     const bool is_there = other >= 1 && other <= it.truth.events.size();
-    const StoreValue beside = is_there ? value_of(it.truth.events[other - 1].value) : StoreValue();
+    const WrittenDocument beside =
+        is_there ? value_of(it.truth.events[other - 1].value) : WrittenDocument();
     if (beside.pair != value.pair || beside.part == value.part) {
       return "a transaction was only partly applied" + at(revision);
     }
@@ -193,7 +194,7 @@ std::string KvChecker::judge(const CheckContext& it, const ObservedLookup& searc
     }
   }
   for (const auto& [key, live] : it.keys) {
-    const StoreValue& value = value_of(live.value);
+    const WrittenDocument& value = value_of(live.value);
     const std::optional<uint64_t> field = search.by_owner ? value.owner : value.number;
     const bool is_due = field && (!search.wanted || *search.wanted == *field);
     if (is_due != seen.contains(key) && (!is_due || live.expires == Stamp::never())) {
@@ -203,16 +204,18 @@ std::string KvChecker::judge(const CheckContext& it, const ObservedLookup& searc
   return "";
 }
 
-std::string KvChecker::judge(const CheckContext& it, const ObservedWrite& told) {
-  if (told.revision == 0 || told.revision > it.truth.events.size()) {
-    return told.key + " was written" + at(told.revision) + ", which does not exist";
+std::string KvChecker::judge(const CheckContext& it, const ObservedWrite& observed_write) {
+  if (observed_write.revision == 0 || observed_write.revision > it.truth.events.size()) {
+    return observed_write.key + " was written" + at(observed_write.revision) +
+           ", which does not exist";
   }
-  const Event& event = it.truth.events[told.revision - 1];
-  const bool is_same = event.is_ours && event.key == told.key && event.value == told.value;
+  const CommittedChange& event = it.truth.events[observed_write.revision - 1];
+  const bool is_same =
+      event.is_ours && event.key == observed_write.key && event.value == observed_write.value;
   if (is_same) {
     return "";
   }
-  return told.key + " was not written" + at(told.revision);
+  return observed_write.key + " was not written" + at(observed_write.revision);
 }
 
 std::string KvChecker::judge(const CheckContext& it, const ObservedRead& got) {
@@ -220,7 +223,7 @@ std::string KvChecker::judge(const CheckContext& it, const ObservedRead& got) {
     return got.key + " was read" + at(got.modified) + ", which does not exist";
   }
   if (got.modified != 0) {
-    const Event& event = it.truth.events[got.modified - 1];
+    const CommittedChange& event = it.truth.events[got.modified - 1];
     if (!event.is_ours || event.key != got.key || event.value != got.value) {
       return got.key + " was read with a value that it did not have" + at(got.modified);
     }
@@ -237,12 +240,12 @@ std::string KvChecker::judge(const CheckContext& it, const ObservedRead& got) {
   // them may be newer than the returned version of the key. A result of "not found" is accepted if
   // the key may have expired or been deleted.
   for (uint64_t revision = got.floor; revision > got.modified; --revision) {
-    const Event& event = it.truth.events[revision - 1];
+    const CommittedChange& event = it.truth.events[revision - 1];
     if (event.is_ours && event.key == got.key && is_of_a_key(event.kind)) {
       const bool may_be_gone = event.kind != Kind::kPut || event.expires != Stamp::never();
       const bool is_later = std::any_of(
           it.truth.events.begin() + static_cast<ptrdiff_t>(revision), it.truth.events.end(),
-          [&](const Event& next) { return next.is_ours && next.key == got.key; });
+          [&](const CommittedChange& next) { return next.is_ours && next.key == got.key; });
       const bool is_stale = got.modified != 0 || (!may_be_gone && !is_later);
       if (!is_stale) {
         return "";
@@ -260,7 +263,7 @@ std::string KvChecker::judge(const CheckContext& it, const UniqueViolation& refu
   const uint64_t last = seen == it.truth.revisions.end() ? it.truth.events.size() : seen->second;
   const auto held = it.ownerships.find(refusal.owner);
   if (held != it.ownerships.end()) {
-    for (const OwnershipRange& range : held->second) {
+    for (const UniqueValueInterval& range : held->second) {
       if (range.key != refusal.key && range.begin <= last && range.end > refusal.floor) {
         return "";
       }
@@ -275,7 +278,7 @@ std::string KvChecker::judge(const CheckContext& it, const ObservedWatch& watche
   size_t next = 0;
   const uint64_t through = std::min<uint64_t>(watched.through, it.truth.events.size());
   for (uint64_t revision = watched.begin + 1; revision <= through; ++revision) {
-    const Event& event = it.truth.events[revision - 1];
+    const CommittedChange& event = it.truth.events[revision - 1];
     if (!event.is_ours || !is_of_a_key(event.kind) || !event.key.starts_with(watched.prefix)) {
       continue;
     }
@@ -293,8 +296,8 @@ std::string KvChecker::judge(const CheckContext& it, const ObservedWatch& watche
   return "a watch reported a change twice or too early" + at(watched.changes[next].revision);
 }
 
-const StoreValue& KvChecker::value_of(const std::string& text) const {
-  static const StoreValue kNothing;
+const WrittenDocument& KvChecker::value_of(const std::string& text) const {
+  static const WrittenDocument kNothing;
   const auto found = made_.find(text);
   return found == made_.end() ? kNothing : found->second;
 }

@@ -36,7 +36,7 @@ namespace quorate::sim {
 
 // The fields of a JSON value that a client wrote. The JSON text also contains a unique id, so the
 // checks can tell which write a read has returned.
-struct StoreValue {
+struct WrittenDocument {
   std::optional<uint64_t> number;  // the field "n", which has a plain index
   std::optional<uint64_t> owner;   // the field "u", which has a unique index
   uint64_t pair = 0;               // identifies the transaction that wrote this value and another
@@ -91,8 +91,8 @@ class KvChecker {
     uint64_t through = 0;
     std::vector<ObservedChange> changes;
   };
-  struct Group {
-    std::vector<ObservedWrite> told;
+  struct GroupObservations {
+    std::vector<ObservedWrite> observed_writes;
     std::vector<ObservedRead> got;
     std::vector<ObservedLookup> searches;
     std::vector<UniqueViolation> refusals;
@@ -101,13 +101,13 @@ class KvChecker {
 
   explicit KvChecker(uint64_t keys_max) : keys_max_(keys_max) {}
 
-  void made(const std::string& text, const StoreValue& value) { made_[text] = value; }
+  void made(const std::string& text, const WrittenDocument& value) { made_[text] = value; }
   // Copies any new changes from the replica's change history. These copies are the ground truth
   // against which all responses are checked.
   void learn(GroupId group, const kv::State& state, Index applied, Instant now);
   // Returns the newest revision that some replica is known to have applied.
   [[nodiscard]] uint64_t known(GroupId group) const;
-  [[nodiscard]] Group& of(GroupId group) { return groups_[group]; }
+  [[nodiscard]] GroupObservations& of(GroupId group) { return groups_[group]; }
   // Runs all checks. Returns the first violation, or "".
   [[nodiscard]] std::string judge() const;
   // Replicas keep only their recent changes. Returns true if some were dropped before learn() could
@@ -115,7 +115,7 @@ class KvChecker {
   [[nodiscard]] bool has_gap() const;
 
  private:
-  struct Event {
+  struct CommittedChange {
     Change::Kind kind = Change::Kind::kPut;
     bool is_ours = false;  // the change is in the keyspace that this workload uses
     std::string key;
@@ -126,7 +126,7 @@ class KvChecker {
   };
   struct CommittedHistory {
     std::map<Index, uint64_t> revisions;  // the revision that was first seen at each applied index
-    std::vector<Event> events;            // events[i] has revision i + 1
+    std::vector<CommittedChange> events;  // events[i] has revision i + 1
     bool gap = false;
   };
   struct LiveValue {
@@ -137,29 +137,31 @@ class KvChecker {
   };
   using Keys = std::map<std::string, LiveValue>;
   // The range of revisions during which a key held one value of the unique index.
-  struct OwnershipRange {
+  struct UniqueValueInterval {
     std::string key;
     uint64_t begin = 0;
     uint64_t end = UINT64_MAX;
   };
   struct CheckContext {
     const CommittedHistory& truth;
-    const Group& group;
+    const GroupObservations& group;
     Keys keys;
-    std::map<uint64_t, std::vector<OwnershipRange>> ownerships;
+    std::map<uint64_t, std::vector<UniqueValueInterval>> ownerships;
   };
 
-  [[nodiscard]] std::string judge(const CommittedHistory& truth, const Group& group) const;
+  [[nodiscard]] std::string judge(const CommittedHistory& truth,
+                                  const GroupObservations& group) const;
   [[nodiscard]] std::string happen(CheckContext& it, uint64_t revision) const;
   [[nodiscard]] std::string judge_put(const CheckContext& it, uint64_t revision) const;
   [[nodiscard]] std::string judge(const CheckContext& it, const ObservedLookup& search) const;
-  [[nodiscard]] static std::string judge(const CheckContext& it, const ObservedWrite& told);
+  [[nodiscard]] static std::string judge(const CheckContext& it,
+                                         const ObservedWrite& observed_write);
   [[nodiscard]] static std::string judge(const CheckContext& it, const ObservedRead& got);
   [[nodiscard]] static std::string judge(const CheckContext& it, const UniqueViolation& refusal);
   [[nodiscard]] static std::string judge(const CheckContext& it, const ObservedWatch& watched);
-  [[nodiscard]] const StoreValue& value_of(const std::string& text) const;
+  [[nodiscard]] const WrittenDocument& value_of(const std::string& text) const;
   // Returns the TTL with which the key was written, or zero if it never expires.
-  [[nodiscard]] static Duration life_of(const Event& event) {
+  [[nodiscard]] static Duration life_of(const CommittedChange& event) {
     if (event.expires == Stamp::never()) {
       return Duration();
     }
@@ -167,9 +169,9 @@ class KvChecker {
   }
 
   const uint64_t keys_max_;
-  std::map<std::string, StoreValue> made_;
+  std::map<std::string, WrittenDocument> made_;
   std::map<GroupId, CommittedHistory> truths_;
-  std::map<GroupId, Group> groups_;
+  std::map<GroupId, GroupObservations> groups_;
 };
 
 }  // namespace quorate::sim

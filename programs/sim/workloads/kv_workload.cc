@@ -192,8 +192,8 @@ void KvWorkload::act(Client& client, kv::Api& api) {
   }
 }
 
-StoreValue KvWorkload::any_value() {
-  StoreValue value;
+WrittenDocument KvWorkload::any_value() {
+  WrittenDocument value;
   if (prng_.bernoulli(4, 5)) {
     value.number = prng_.below(kNumbers);
   }
@@ -203,7 +203,7 @@ StoreValue KvWorkload::any_value() {
   return value;
 }
 
-std::string KvWorkload::make(StoreValue value) {
+std::string KvWorkload::make(WrittenDocument value) {
   std::string text = "{\"id\":" + std::to_string(next_value_++);
   if (value.number) {
     text += ",\"n\":" + std::to_string(*value.number);
@@ -218,7 +218,7 @@ std::string KvWorkload::make(StoreValue value) {
 }
 
 void KvWorkload::put(Client& client, kv::Api& api) {
-  const StoreValue value = any_value();
+  const WrittenDocument value = any_value();
   const std::string key = "k" + std::to_string(prng_.below(kStoreKeys));
   const std::string text = make(value);
   kv::Expiration lifetime;
@@ -236,9 +236,9 @@ void KvWorkload::put(Client& client, kv::Api& api) {
         if (!hears(client, operation, node, written.status())) {
           return;
         }
-        KvChecker::Group& group = judge_.of(client.group);
+        KvChecker::GroupObservations& group = judge_.of(client.group);
         if (written.ok()) {
-          group.told.push_back({written->revision.value(), key, text});
+          group.observed_writes.push_back({written->revision.value(), key, text});
           if (lasts > Duration()) {
             // Read the key at about the time at which it expires, before the leader has removed it.
             world_.after(lasts - Duration::micros(prng_.between(0, 4'000)),
@@ -263,19 +263,20 @@ void KvWorkload::put_many(Client& client, kv::Api& api) {
   const std::string other = make(any_value());
   command.items.push_back({.key = first, .value = other});
   command.items.push_back({.key = last, .value = text});
-  api.put_many(command, {.timeout = cluster_.plan().attempt},
-               [this, &client, operation = client.operation, node = client.node, last, text](
-                   const Result<kv::PutManyResult>& stored, const state::AnswerOrigin&) {
-                 if (hears(client, operation, node, stored.status()) && stored.ok()) {
-                   judge_.of(client.group).told.push_back({stored->revision.value(), last, text});
-                 }
-               });
+  api.put_many(
+      command, {.timeout = cluster_.plan().attempt},
+      [this, &client, operation = client.operation, node = client.node, last, text](
+          const Result<kv::PutManyResult>& stored, const state::AnswerOrigin&) {
+        if (hears(client, operation, node, stored.status()) && stored.ok()) {
+          judge_.of(client.group).observed_writes.push_back({stored->revision.value(), last, text});
+        }
+      });
 }
 
 void KvWorkload::put_pair(Client& client, kv::Api& api, bool first) {
   kv::Txn txn{.keyspace = keyspace_of(client.group)};
   std::string texts[2];
-  StoreValue value;
+  WrittenDocument value;
   value.pair = next_value_;
   for (int part = 0; part < 2; ++part) {
     value.number = prng_.below(kNumbers);
@@ -291,7 +292,7 @@ void KvWorkload::put_pair(Client& client, kv::Api& api, bool first) {
             }
             world_.count("store_txn");
             judge_.of(client.group)
-                .told.push_back({done->revision.value(), std::string(kPair[1]), text});
+                .observed_writes.push_back({done->revision.value(), std::string(kPair[1]), text});
             if (first) {
               prepared(client, 2, done.status());
             }
@@ -522,7 +523,7 @@ void KvWorkload::after_event(NodeId id) {
         std::exchange(applied_[{id, group}], replica->applied()) == replica->applied()) {
       continue;
     }
-    const state::LocalRead here = node->read_here(
+    const state::LocalReadView here = node->read_here(
         group, state::ServiceId::kKv, {.consistency = state::Consistency::kEventual, .bound = {}});
     if (const kv::State* const state = state::typed<kv::State>(here.machine)) {
       judge_.learn(group, *state, replica->applied(), world_.now());

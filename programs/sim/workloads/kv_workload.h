@@ -77,8 +77,8 @@ class KvWorkload final : public Workload {
   void find(Client& client, kv::Api& api);
   void take_token(Client& client, kv::Api& api);
   void turn_index(Client& client, kv::Api& api);
-  [[nodiscard]] std::string make(StoreValue value);
-  [[nodiscard]] StoreValue any_value();
+  [[nodiscard]] std::string make(WrittenDocument value);
+  [[nodiscard]] WrittenDocument any_value();
   // Returns true if this is the response that the client is waiting for, and then schedules its
   // next operation. Returns false for a late response, or one from a crashed node.
   [[nodiscard]] bool hears(Client& client, uint64_t operation, NodeId node, const Status& status);

@@ -50,33 +50,37 @@ void FencingChecker::on_refused(const LockKey& lock, Token token) {
 using service::lock::Acquire;
 using service::lock::Mode;
 
-TokenChecker::Kind TokenChecker::note(GroupId group, const Acquire& asked, Token token,
-                                      Instant now) {
+TokenUniquenessChecker::GrantKind TokenUniquenessChecker::note(GroupId group, const Acquire& asked,
+                                                               Token token, Instant now) {
   if (!tokens_[group].insert(token).second) {
     if (may_have_entered(asked, token)) {
-      return Kind::kEntered;
+      return GrantKind::kEntered;
     }
-    return Kind::kTwice;
+    return GrantKind::kTwice;
   }
   for (const Acquire::Item& item : asked.items) {
     const LockKey key(asked.who.domain.value(), std::string(item.name));
-    told_[key][token] = {.owner = std::string(asked.who.owner), .mode = item.mode, .at = now};
+    observed_tokens_[key][token] = {
+        .owner = std::string(asked.who.owner), .mode = item.mode, .at = now};
   }
-  return Kind::kNew;
+  return GrantKind::kNew;
 }
 
-void TokenChecker::lost(const std::string& owner, uint32_t domain, Instant asked) {
-  for (auto& [key, tokens] : told_) {
-    for (auto& [token, told] : tokens) {
-      const bool is_meant = key.first == domain && told.owner == owner && told.at <= asked;
-      told.is_over = told.is_over || is_meant;
+void TokenUniquenessChecker::lost(const std::string& owner, uint32_t domain, Instant asked) {
+  for (auto& [key, tokens] : observed_tokens_) {
+    for (auto& [token, observed_grant] : tokens) {
+      const bool is_meant =
+          key.first == domain && observed_grant.owner == owner && observed_grant.at <= asked;
+      observed_grant.is_over = observed_grant.is_over || is_meant;
     }
   }
 }
 
-bool TokenChecker::was_entered(const Acquire& asked, const Acquire::Item& item, Token token) const {
-  const auto found = told_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
-  if (found == told_.end() || item.mode == Mode::kPermits) {
+bool TokenUniquenessChecker::was_entered(const Acquire& asked, const Acquire::Item& item,
+                                         Token token) const {
+  const auto found =
+      observed_tokens_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
+  if (found == observed_tokens_.end() || item.mode == Mode::kPermits) {
     return false;
   }
   const Tokens& tokens = found->second;
@@ -86,11 +90,12 @@ bool TokenChecker::was_entered(const Acquire& asked, const Acquire::Item& item, 
   return own != tokens.rend() && has_still(tokens, std::prev(own.base()));
 }
 
-bool TokenChecker::may_have_entered(const Acquire& asked, Token token) const {
+bool TokenUniquenessChecker::may_have_entered(const Acquire& asked, Token token) const {
   bool is_of_one = false;
   for (const Acquire::Item& item : asked.items) {
-    const auto found = told_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
-    if (found == told_.end()) {
+    const auto found =
+        observed_tokens_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
+    if (found == observed_tokens_.end()) {
       return false;
     }
     const Tokens& tokens = found->second;
@@ -111,7 +116,7 @@ bool TokenChecker::may_have_entered(const Acquire& asked, Token token) const {
 // - The same owner upgraded from shared to exclusive, which replaces the token.
 // Other grants to the same owner prove nothing: an owner that still holds the lock gets a new token
 // when it re-acquires the lock together with another lock.
-bool TokenChecker::has_still(const Tokens& tokens, Tokens::const_iterator own) {
+bool TokenUniquenessChecker::has_still(const Tokens& tokens, Tokens::const_iterator own) {
   const ObservedGrant& mine = own->second;
   return !mine.is_over && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
     const ObservedGrant& later = entry.second;
@@ -413,7 +418,7 @@ void LockWorkload::ask(Client& client, Duration wait) {
   client.floors.clear();
   const uint32_t domain = client.asked.who.domain.value();
   for (const std::string& name : client.names) {
-    client.floors[LockKey(domain, name)] = told_[LockKey(domain, name)].largest;
+    client.floors[LockKey(domain, name)] = observed_tokens_[LockKey(domain, name)].largest;
   }
   client.valid.try_emplace(domain, Instant());
   client.asked.wait = wait;
@@ -483,7 +488,7 @@ void LockWorkload::granted(Client& client, Token token) {
     if (is_first && token <= client.floors[key]) {
       complain(client.owner + " got a token for " + key.second + " that is not the newest");
     }
-    Token& largest = told_[key].largest;
+    Token& largest = observed_tokens_[key].largest;
     largest = std::max(largest, token);
     std::erase_if(client.held, [&](const HeldLock& held) { return held.key == key; });
     client.held.push_back({key, item.mode, token, world_.now()});
@@ -497,16 +502,17 @@ void LockWorkload::granted(Client& client, Token token) {
 // queued, unless it asked for more permits of a semaphore.
 bool LockWorkload::is_given_first(const Client& client, Token token) {
   const GroupId group = group_of(client.asked.who.domain.value());
-  const TokenChecker::Kind kind = given_.note(group, client.asked, token, world_.now());
+  const TokenUniquenessChecker::GrantKind kind =
+      given_.note(group, client.asked, token, world_.now());
   const bool may_wait =
       std::any_of(client.asked.items.begin(), client.asked.items.end(),
                   [](const lock::Acquire::Item& it) { return it.mode == lock::Mode::kPermits; });
-  const bool is_entered =
-      kind == TokenChecker::Kind::kEntered && (may_wait || client.queued == Instant::never());
-  if (kind != TokenChecker::Kind::kNew && !is_entered) {
+  const bool is_entered = kind == TokenUniquenessChecker::GrantKind::kEntered &&
+                          (may_wait || client.queued == Instant::never());
+  if (kind != TokenUniquenessChecker::GrantKind::kNew && !is_entered) {
     complain(client.owner + " got a fencing token that had already been granted");
   }
-  return kind == TokenChecker::Kind::kNew;
+  return kind == TokenUniquenessChecker::GrantKind::kNew;
 }
 
 // Checks fairness: if client A was already queued when client B sent a conflicting request, A must
@@ -598,9 +604,9 @@ std::string LockWorkload::unfinished() {
   }
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     const lock::State* const state = state_of(GroupId(number));
-    const lock::Usage usage = state == nullptr
-                                  ? lock::Usage()
-                                  : std::get<lock::Usage>(state->query(lock::Stats{}, Stamp()));
+    const lock::LockStats usage =
+        state == nullptr ? lock::LockStats()
+                         : std::get<lock::LockStats>(state->query(lock::Stats{}, Stamp()));
     if (usage.owners + usage.locks != 0 && !has_fault("jump")) {
       return "group " + std::to_string(number) + " still has " + std::to_string(usage.owners) +
              " owners and " + std::to_string(usage.locks) + " locks of clients that are gone";
@@ -653,11 +659,11 @@ DeadlockOracle waits_in(const lock::State& state, uint32_t domain) {
   return waits;
 }
 
-lock::Usage usage_of(const lock::State* state) {
+lock::LockStats usage_of(const lock::State* state) {
   if (state == nullptr) {
-    return lock::Usage();
+    return lock::LockStats();
   }
-  return std::get<lock::Usage>(state->query(lock::Stats{}, Stamp()));
+  return std::get<lock::LockStats>(state->query(lock::Stats{}, Stamp()));
 }
 
 }  // namespace
@@ -785,7 +791,7 @@ void LockWorkload::judge_deadlock(const Client& client, const Status& status,
 void LockWorkload::check_refused(const Client& client, const Status& status,
                                  const state::AnswerOrigin& origin) {
   const GroupId group = group_of(client.asked.who.domain.value());
-  const state::LocalRead here = newest(group, state::ServiceId::kLock);
+  const state::LocalReadView here = newest(group, state::ServiceId::kLock);
   const auto* const state = state::typed<lock::State>(here.machine);
   if (state == nullptr || here.origin.index != origin.index) {
     return;

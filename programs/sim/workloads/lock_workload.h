@@ -16,7 +16,7 @@
 //               so a resource that remembers the largest token rejects all earlier holders
 //   leases      no lease expires early
 //   once        no token is granted twice, except to an owner that re-acquires a lock that it still
-//               holds (see TokenChecker)
+//               holds (see TokenUniquenessChecker)
 //   fencing     fenced writes take effect in the order of their tokens, however late they arrive
 //               (see FencingChecker)
 //   fairness    a queued request is granted before later requests that conflict with it
@@ -99,15 +99,15 @@ class FencingChecker {
 //            prove that the owner's hold had ended
 //
 // Only the answers to clients are examined, not the state of any replica.
-class TokenChecker {
+class TokenUniquenessChecker {
  public:
   using LockKey = FencingChecker::LockKey;
-  enum class Kind : uint8_t { kNew, kEntered, kTwice };
+  enum class GrantKind : uint8_t { kNew, kEntered, kTwice };
 
   // Records that the request `asked` was granted with `token`. Returns whether the token is new, is
   // repeated because of re-entrance, or was wrongly granted twice. Tokens are unique per group.
-  [[nodiscard]] Kind note(GroupId group, const service::lock::Acquire& asked, Token token,
-                          Instant now);
+  [[nodiscard]] GrantKind note(GroupId group, const service::lock::Acquire& asked, Token token,
+                               Instant now);
   // Returns true if the owner already held the lock `item` when its request was granted with
   // `token`. Such a re-entrant acquire may overtake the waiters.
   [[nodiscard]] bool was_entered(const service::lock::Acquire& asked,
@@ -129,7 +129,7 @@ class TokenChecker {
   [[nodiscard]] static bool has_still(const Tokens& tokens, Tokens::const_iterator own);
 
   std::map<GroupId, std::set<Token>> tokens_;
-  std::map<LockKey, Tokens> told_;
+  std::map<LockKey, Tokens> observed_tokens_;
 };
 
 class LockWorkload final : public Workload {
@@ -225,8 +225,8 @@ class LockWorkload final : public Workload {
 
   FencingChecker fenced_;
   std::vector<Client> clients_;
-  std::map<LockKey, ObservedTokens> told_;
-  TokenChecker given_;
+  std::map<LockKey, ObservedTokens> observed_tokens_;
+  TokenUniquenessChecker given_;
   // When each deadlocked request was first seen. A request is identified by its owner's name and
   // its sequence number (Client::step).
   std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;

@@ -52,7 +52,7 @@ void QueueWorkload::produce(uint32_t client) {
   if (stopped_) {
     return;
   }
-  Message message{.number = ++last_number_, .queue = prng_.below(std::size(kNames))};
+  TrackedMessage message{.number = ++last_number_, .queue = prng_.below(std::size(kNames))};
   if (message.queue == kSpread && !has_partitions_) {
     message.queue = 0;
   }
@@ -69,7 +69,7 @@ void QueueWorkload::produce(uint32_t client) {
 
 // Repeats the request until the message is known to be accepted, however long that takes.
 void QueueWorkload::send(uint64_t number, NodeId node) {
-  Message& message = messages_.at(number);
+  TrackedMessage& message = messages_.at(number);
   if (message.is_taken) {
     return;
   }
@@ -93,7 +93,7 @@ void QueueWorkload::send(uint64_t number, NodeId node) {
         if (!produced.ok()) {
           return;
         }
-        Message& taken = messages_.at(number);
+        TrackedMessage& taken = messages_.at(number);
         taken.is_taken = true;
         if (taken.id.none()) {
           taken.id = produced->messages.front().id;
@@ -173,7 +173,8 @@ void QueueWorkload::on_consumed(uint32_t client, size_t at, Token token,
   world_.after(pause(), [this, client] { consume(client); });
 }
 
-void QueueWorkload::check_delivery(Message& message, const queue::MessageView& view, Index at) {
+void QueueWorkload::check_delivery(TrackedMessage& message, const queue::MessageView& view,
+                                   Index at) {
   world_.count(view.deliveries > 1 ? "queue_redelivered" : "queue_delivered");
   const std::string name = "message " + std::to_string(message.number);
   if (message.done != Index() && message.done < at) {
@@ -197,12 +198,12 @@ void QueueWorkload::check_delivery(Message& message, const queue::MessageView& v
 
 // Checks that no earlier message with the same key is still pending. A message for which an Ack was
 // sent counts as done, because the Ack may have succeeded without a response.
-void QueueWorkload::check_order(const Message& message) {
+void QueueWorkload::check_order(const TrackedMessage& message) {
   if (message.key.empty() || message.queue == kStrict) {
     return;
   }
   for (const uint64_t number : unacknowledged_) {
-    const Message& other = messages_.at(number);
+    const TrackedMessage& other = messages_.at(number);
     if (other.queue == message.queue && other.key == message.key && !other.id.none() &&
         other.id < message.id) {
       complain("message " + std::to_string(message.number) + " overtook message " +
@@ -243,7 +244,7 @@ void QueueWorkload::acknowledge(const LeasedMessage& taken) {
   if (via == nullptr) {
     return;
   }
-  Message& message = messages_.at(taken.message);
+  TrackedMessage& message = messages_.at(taken.message);
   unacknowledged_.erase(message.number);
   verb::Fence fence;
   if (!taken.token.none()) {
@@ -263,7 +264,7 @@ void QueueWorkload::acknowledge(const LeasedMessage& taken) {
 
 void QueueWorkload::on_acknowledged(const LeasedMessage& taken, Index at) {
   world_.count("queue_acknowledged");
-  Message& message = messages_.at(taken.message);
+  TrackedMessage& message = messages_.at(taken.message);
   const std::string name = "message " + std::to_string(message.number);
   if (message.done != Index()) {
     complain(name + " was acknowledged twice");
@@ -298,23 +299,24 @@ void QueueWorkload::redrive() {
           has_partitions_ = has_partitions_ || done.ok();
           world_.count(done.ok() ? "queue_spread" : "queue_not_spread");
         });
-    via->api().call(queue::Redrive{kNames[kStrict], {}}, {},
-                    [this](const Result<queue::MoveResult>& moved, const state::AnswerOrigin&) {
-                      if (moved.ok() && moved->count != 0) {
-                        world_.count("queue_redriven");
-                      }
-                    });
+    via->api().call(
+        queue::Redrive{kNames[kStrict], {}}, {},
+        [this](const Result<queue::BulkOperationResult>& moved, const state::AnswerOrigin&) {
+          if (moved.ok() && moved->count != 0) {
+            world_.count("queue_redriven");
+          }
+        });
   }
 }
 
 uint64_t QueueWorkload::left_in(std::string_view name) {
   uint64_t left = 0;
   for (uint32_t group = 1; group <= cluster_.plan().groups; ++group) {
-    const state::LocalRead here = newest(GroupId(group), state::ServiceId::kQueue);
+    const state::LocalReadView here = newest(GroupId(group), state::ServiceId::kQueue);
     if (const auto* const state = state::typed<queue::State>(here.machine)) {
       const queue::Answer answer = state->query(queue::Info{name}, here.now);
       if (const auto* const details = std::get_if<queue::QueueDetails>(&answer)) {
-        const queue::Counts& counts = details->counts;
+        const queue::MessageCounts& counts = details->counts;
         left += counts.waiting + counts.delayed + counts.in_flight + counts.dead;
       }
     }

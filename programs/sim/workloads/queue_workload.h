@@ -43,7 +43,7 @@ class QueueWorkload final : public Workload {
   [[nodiscard]] std::string unfinished() override;
 
  private:
-  struct Message {
+  struct TrackedMessage {
     uint64_t number = 0;
     size_t queue = 0;
     std::string key = {};
@@ -71,8 +71,8 @@ class QueueWorkload final : public Workload {
   void on_consumed(uint32_t client, size_t queue, Token token,
                    const Result<service::queue::ConsumeResult>& delivered,
                    const state::AnswerOrigin& origin);
-  void check_delivery(Message& message, const service::queue::MessageView& view, Index at);
-  void check_order(const Message& message);
+  void check_delivery(TrackedMessage& message, const service::queue::MessageView& view, Index at);
+  void check_order(const TrackedMessage& message);
   void ack_or_nack(const LeasedMessage& taken);
   void acknowledge(const LeasedMessage& taken);
   void on_acknowledged(const LeasedMessage& taken, Index at);
@@ -81,7 +81,7 @@ class QueueWorkload final : public Workload {
   [[nodiscard]] uint64_t left_in(std::string_view queue);
 
   const uint64_t clients_;
-  std::map<uint64_t, Message> messages_;
+  std::map<uint64_t, TrackedMessage> messages_;
   std::set<uint64_t> unacknowledged_;  // the messages for which no Ack has been sent yet
   std::vector<FenceUsage> fences_;     // one per queue
   Token last_token_;

@@ -288,7 +288,7 @@ RedisConnection::RedisConnection(Cluster& cluster, NodeId node, Prng prng)
 
 void RedisConnection::send(const Words& words, OnReply on_reply) {
   ASSERT(is_open());
-  redis::Reply command(unsent_, 2);
+  redis::ReplyWriter command(unsent_, 2);
   command.array(words.size());
   for (const std::string& word : words) {
     command.bulk(word);

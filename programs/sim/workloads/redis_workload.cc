@@ -129,7 +129,7 @@ GroupId RedisWorkload::group_of(uint32_t key) const {
 // ---- operations on one key ----------------------------------------------------------------------
 
 void RedisWorkload::operate(Client& client, uint32_t key) {
-  Operation operation;
+  HistoryOperation operation;
   operation.client = client.number;
   operation.start = world_.now();
   std::vector<Words> commands = {reading(key)};
@@ -155,7 +155,7 @@ void RedisWorkload::operate(Client& client, uint32_t key) {
       });
 }
 
-std::vector<RedisWorkload::Words> RedisWorkload::change(uint32_t key, Operation& operation) {
+std::vector<RedisWorkload::Words> RedisWorkload::change(uint32_t key, HistoryOperation& operation) {
   const std::string& name = names_[key];
   operation.kind = OpKind::kAdd;
   operation.argument = 1;
@@ -207,7 +207,7 @@ void RedisWorkload::repeat(Client& client, const Words& command, const std::stri
   });
 }
 
-void RedisWorkload::record(uint32_t key, Operation operation, const RedisReply* reply) {
+void RedisWorkload::record(uint32_t key, HistoryOperation operation, const RedisReply* reply) {
   const Status status = status_of(reply);
   operation.end = world_.now();
   operation.unknown = status.code() == Code::kUnknownOutcome;
@@ -269,7 +269,8 @@ void RedisWorkload::after_event(NodeId id) {
   node.query(
       {group_of(key), state::ServiceId::kKv, {state::Consistency::kEventual, {}}, body},
       [this, key](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
-        const Result<kv::BatchResult> ran = kv::result_of<kv::BatchResult>(status, answer);
+        const Result<kv::RedisBatchResult> ran =
+            kv::result_of<kv::RedisBatchResult>(status, answer);
         std::string_view bytes = ran.ok() ? ran->replies : "";
         if (const std::optional<RedisReply> reply = parse_reply(bytes)) {
           (void)value_in(key, *reply);
@@ -293,8 +294,8 @@ void RedisWorkload::audit() {
 
 std::string RedisWorkload::check() {
   for (uint32_t key = 0; key < kNumberKeys; ++key) {
-    const Verdict verdict = check_linearizable(histories_[key]);
-    if (verdict.kind != Verdict::Kind::kLinearizable) {
+    const LinearizabilityResult verdict = check_linearizable(histories_[key]);
+    if (verdict.kind != LinearizabilityResult::Kind::kLinearizable) {
       return names_[key] + ": " + verdict.explanation;
     }
   }

@@ -51,10 +51,10 @@ class RedisWorkload final : public Workload {
   // Replaces the client's connection. Returns false if the chosen node is not running.
   [[nodiscard]] bool connect(Client& client, std::string_view user = "admin");
   void operate(Client& client, uint32_t key);
-  [[nodiscard]] std::vector<Words> change(uint32_t key, Operation& operation);
+  [[nodiscard]] std::vector<Words> change(uint32_t key, HistoryOperation& operation);
   [[nodiscard]] Words reading(uint32_t key) const;
   void repeat(Client& client, const Words& command, const std::string& first_reply);
-  void record(uint32_t key, Operation operation, const RedisReply* reply);
+  void record(uint32_t key, HistoryOperation operation, const RedisReply* reply);
   [[nodiscard]] int64_t value_in(uint32_t key, const RedisReply& reply);
   void send_pipeline(Client& client);
   void exceed_rights(Client& client);
@@ -64,9 +64,9 @@ class RedisWorkload final : public Workload {
 
   std::vector<Client> clients_;
   size_t resting_ = 0;
-  std::vector<std::string> names_;                 // by key
-  std::vector<std::vector<Operation>> histories_;  // by key
-  int64_t numbers_ = 0;                            // a counter for unique values and names
+  std::vector<std::string> names_;                        // by key
+  std::vector<std::vector<HistoryOperation>> histories_;  // by key
+  int64_t numbers_ = 0;                                   // a counter for unique values and names
 };
 
 }  // namespace quorate::sim

@@ -147,13 +147,13 @@ void RegisterWorkload::choose_read(Request& request) {
 void RegisterWorkload::choose_write(Request& request, bool is_alone) {
   const uint64_t way = prng_.below(4);
   if (way == 0) {
-    request.dedup = Dedup::kKey;
+    request.dedup = DedupMode::kKey;
   } else if (way == 1 && is_in_redis(request.key)) {
     request.is_transaction = is_alone;
   } else if (way == 1) {
-    request.dedup = Dedup::kNone;
+    request.dedup = DedupMode::kNone;
   }
-  Operation& op = request.op;
+  HistoryOperation& op = request.op;
   const uint64_t draw = prng_.below(10);
   if (draw == 9) {
     op.kind = OpKind::kDelete;
@@ -168,7 +168,7 @@ void RegisterWorkload::choose_write(Request& request, bool is_alone) {
   op.argument = static_cast<int64_t>(written_to_.size());
   op.kind = draw < 5 ? OpKind::kWrite : OpKind::kCas;
   // Let a compare-and-swap usually expect the last known value, so that it often succeeds.
-  const std::vector<Operation>& past = histories_[request.key];
+  const std::vector<HistoryOperation>& past = histories_[request.key];
   if (op.kind == OpKind::kCas) {
     const bool expects_absent =
         past.empty() || past.back().kind == OpKind::kDelete || prng_.bernoulli(1, 10);
@@ -202,7 +202,7 @@ void RegisterWorkload::attempt(Request& request) {
   if (!cluster_.speaks(client.node)) {
     return retry(request);
   }
-  const Attempt attempt{request.id, ++request.attempt, client.node};
+  const AttemptId attempt{request.id, ++request.attempt, client.node};
   world_.after(cluster_.plan().attempt * kTimeoutPerMille / 1000, [this, attempt] {
     if (Request* const late = find(attempt)) {
       on_timeout(*late);
@@ -223,7 +223,7 @@ void RegisterWorkload::attempt(Request& request) {
   });
 }
 
-RegisterWorkload::Request* RegisterWorkload::find(const Attempt& attempt) {
+RegisterWorkload::Request* RegisterWorkload::find(const AttemptId& attempt) {
   const auto found = requests_.find(attempt.request);
   const bool counts = found != requests_.end() && found->second.attempt == attempt.number;
   return counts ? &found->second : nullptr;
@@ -231,7 +231,7 @@ RegisterWorkload::Request* RegisterWorkload::find(const Attempt& attempt) {
 
 void RegisterWorkload::retry(Request& request) {
   request.client->node = NodeId();
-  const Attempt waiting{request.id, ++request.attempt, NodeId()};
+  const AttemptId waiting{request.id, ++request.attempt, NodeId()};
   world_.after(Duration::nanos(prng_.between(1'000'000, 60'000'000)), [this, waiting] {
     Request& again = *find(waiting);
     if (world_.now() >= again.give_up) {
@@ -255,7 +255,7 @@ void RegisterWorkload::on_timeout(Request& request) {
     }
   }
   if (is_in_redis(request.key) && request.op.kind != OpKind::kRead &&
-      request.dedup == Dedup::kSlot) {
+      request.dedup == DedupMode::kSlot) {
     client.node = NodeId();
     release_client(request);
   } else {
@@ -265,7 +265,7 @@ void RegisterWorkload::on_timeout(Request& request) {
 
 // ---- through the node's Proposer ----------------------------------------------------------------
 
-void RegisterWorkload::send_to_node(const Request& request, const Attempt& attempt) {
+void RegisterWorkload::send_to_node(const Request& request, const AttemptId& attempt) {
   const auto done = [this, attempt](const Status& status, std::string_view bytes,
                                     const state::AnswerOrigin& origin) {
     Request* const current = find(attempt);
@@ -282,7 +282,7 @@ void RegisterWorkload::send_to_node(const Request& request, const Attempt& attem
     check_monotonic(*current, attempt.node, origin);
     on_result(*current, answer->ok, answer->value);
   };
-  const Operation& op = request.op;
+  const HistoryOperation& op = request.op;
   std::string padding;
   if (op.kind != OpKind::kRead) {
     padding = padding_of(request.id);
@@ -297,10 +297,10 @@ void RegisterWorkload::send_to_node(const Request& request, const Attempt& attem
   state::Command command;
   command.group = group_of(request.key);
   command.service = kRegisters;
-  if (request.dedup == Dedup::kSlot) {
+  if (request.dedup == DedupMode::kSlot) {
     command.session = state::kOwnSession;
-  } else if (request.dedup == Dedup::kKey) {
-    command.key = state::CommandKey::of(std::to_string(request.id));
+  } else if (request.dedup == DedupMode::kKey) {
+    command.key = state::IdempotencyKey::of(std::to_string(request.id));
   }
   command.body = body;
   command.timeout = plan.attempt;
@@ -308,7 +308,7 @@ void RegisterWorkload::send_to_node(const Request& request, const Attempt& attem
   node.propose(command, done);
 }
 
-void RegisterWorkload::read_cached(const Request& request, const Attempt& attempt) {
+void RegisterWorkload::read_cached(const Request& request, const AttemptId& attempt) {
   const auto done = [this, attempt](const Status& status, std::string_view bytes,
                                     const state::AnswerOrigin&) {
     Request* const current = find(attempt);
@@ -334,7 +334,7 @@ void RegisterWorkload::read_cached(const Request& request, const Attempt& attemp
 
 // ---- through a Redis connection -----------------------------------------------------------------
 
-void RegisterWorkload::send_to_redis(const Request& request, const Attempt& attempt) {
+void RegisterWorkload::send_to_redis(const Request& request, const AttemptId& attempt) {
   std::shared_ptr<RedisConnection>& connection = request.client->connection;
   if (connection == nullptr || !connection->is_open() || connection->node() != attempt.node) {
     if (connection != nullptr) {
@@ -354,10 +354,10 @@ void RegisterWorkload::send_to_redis(const Request& request, const Attempt& atte
 }
 
 RegisterWorkload::Words RegisterWorkload::command_of(const Request& request) const {
-  const Operation& op = request.op;
+  const HistoryOperation& op = request.op;
   const std::string& name = names_[request.key];
   Words words = read_prefix(request.mode);
-  if (request.dedup == Dedup::kKey) {
+  if (request.dedup == DedupMode::kKey) {
     words = {"ONCE", std::to_string(request.id)};
   }
   const auto with = [&words](const Words& more) {
@@ -377,7 +377,7 @@ RegisterWorkload::Words RegisterWorkload::command_of(const Request& request) con
   return with({"KV.PUT", name, text_of(op.argument), "IFVALUE", text_of(op.expected)});
 }
 
-void RegisterWorkload::watch_and_swap(const Request& request, const Attempt& attempt) {
+void RegisterWorkload::watch_and_swap(const Request& request, const AttemptId& attempt) {
   RedisConnection& connection = *request.client->connection;
   const std::string& name = names_[request.key];
   connection.send({"WATCH", name}, [&connection](const RedisReply* reply) {
@@ -402,7 +402,7 @@ void RegisterWorkload::watch_and_swap(const Request& request, const Attempt& att
   });
 }
 
-void RegisterWorkload::on_reply(const Attempt& attempt, const RedisReply* reply) {
+void RegisterWorkload::on_reply(const AttemptId& attempt, const RedisReply* reply) {
   Request* const request = find(attempt);
   if (request == nullptr) {
     return;
@@ -446,7 +446,7 @@ void RegisterWorkload::on_failure(Request& request, const Status& status) {
   if (advice == RetrySafety::kSafe) {
     return end(request);  // the write had no effect, and its client no longer waits
   }
-  if (advice == RetrySafety::kWithKey && request.dedup == Dedup::kKey) {
+  if (advice == RetrySafety::kWithKey && request.dedup == DedupMode::kKey) {
     world_.count("retried_by_key");
     return retry(request);
   }
@@ -457,7 +457,7 @@ void RegisterWorkload::on_failure(Request& request, const Status& status) {
 }
 
 void RegisterWorkload::on_result(Request& request, bool ok, int64_t value) {
-  Operation& op = request.op;
+  HistoryOperation& op = request.op;
   op.ok = ok;
   op.result = value;
   op.end = world_.now();
@@ -537,12 +537,12 @@ std::string RegisterWorkload::check() {
     end_unknown(requests_.begin()->second);
   }
   for (uint32_t key = 0; key < histories_.size(); ++key) {
-    const Verdict verdict = check_linearizable(histories_[key]);
-    if (verdict.kind == Verdict::Kind::kViolated) {
+    const LinearizabilityResult verdict = check_linearizable(histories_[key]);
+    if (verdict.kind == LinearizabilityResult::Kind::kViolated) {
       return "register " + std::to_string(key) + " of group " +
              std::to_string(group_of(key).value()) + ": " + verdict.explanation;
     }
-    if (verdict.kind == Verdict::Kind::kUndecided) {
+    if (verdict.kind == LinearizabilityResult::Kind::kUndecided) {
       ++undecided_;
     }
   }

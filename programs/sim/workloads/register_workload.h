@@ -48,7 +48,7 @@ class RegisterWorkload final : public Workload {
   using Words = RedisConnection::Words;
   // Determines who retries a write whose outcome is unknown, and how the Raft group deduplicates
   // the retry.
-  enum class Dedup : uint8_t {
+  enum class DedupMode : uint8_t {
     kSlot,  // the node retries it under its session id; the client does not
     kKey,   // the client retries it on another node, with the same idempotency key
     kNone,  // nobody retries it once it may have been applied
@@ -64,9 +64,9 @@ class RegisterWorkload final : public Workload {
     uint64_t id = 0;
     Client* client = nullptr;
     uint32_t key = 0;
-    Operation op;
+    HistoryOperation op;
     state::ReadMode mode;
-    Dedup dedup = Dedup::kSlot;
+    DedupMode dedup = DedupMode::kSlot;
     bool is_cached = false;       // a read through the node's cache
     bool is_transaction = false;  // a write in MULTI; a compare-and-swap also uses WATCH
     bool is_awaited = false;      // the client still waits for it; see Client::awaited
@@ -74,7 +74,7 @@ class RegisterWorkload final : public Workload {
     uint64_t attempt = 0;
   };
   // Identifies the attempt to which a response belongs. Only the latest attempt counts.
-  struct Attempt {
+  struct AttemptId {
     uint64_t request = 0;
     uint64_t number = 0;
     NodeId node;
@@ -89,12 +89,12 @@ class RegisterWorkload final : public Workload {
   void retry(Request& request);
   void on_timeout(Request& request);
 
-  void send_to_node(const Request& request, const Attempt& attempt);
-  void read_cached(const Request& request, const Attempt& attempt);
-  void send_to_redis(const Request& request, const Attempt& attempt);
-  void watch_and_swap(const Request& request, const Attempt& attempt);
+  void send_to_node(const Request& request, const AttemptId& attempt);
+  void read_cached(const Request& request, const AttemptId& attempt);
+  void send_to_redis(const Request& request, const AttemptId& attempt);
+  void watch_and_swap(const Request& request, const AttemptId& attempt);
   [[nodiscard]] Words command_of(const Request& request) const;
-  void on_reply(const Attempt& attempt, const RedisReply* reply);
+  void on_reply(const AttemptId& attempt, const RedisReply* reply);
 
   void on_failure(Request& request, const Status& status);
   void on_result(Request& request, bool ok, int64_t value);
@@ -105,7 +105,7 @@ class RegisterWorkload final : public Workload {
 
   // Returns the request to which the attempt belongs, or null if the request has ended or has been
   // retried since.
-  [[nodiscard]] Request* find(const Attempt& attempt);
+  [[nodiscard]] Request* find(const AttemptId& attempt);
   [[nodiscard]] bool is_in_redis(uint32_t key) const;
   [[nodiscard]] GroupId group_of(uint32_t key) const {
     return GroupId(1 + key % static_cast<uint32_t>(cluster_.plan().groups));
@@ -114,9 +114,9 @@ class RegisterWorkload final : public Workload {
   [[nodiscard]] std::string text_of(int64_t value) const;
 
   std::vector<Client> clients_;
-  std::map<uint64_t, Request> requests_;           // those that have not ended, by id
-  std::vector<std::string> names_;                 // the key of each register in Redis
-  std::vector<std::vector<Operation>> histories_;  // by register
+  std::map<uint64_t, Request> requests_;                  // those that have not ended, by id
+  std::vector<std::string> names_;                        // the key of each register in Redis
+  std::vector<std::vector<HistoryOperation>> histories_;  // by register
   // The highest log index at which a replica has served an eventual read. Later reads must not see
   // a lower index. The key is (process, group, incarnation of the replica from Cluster::birth()).
   std::map<std::tuple<IncarnationId, GroupId, uint64_t>, Index> seen_index_;

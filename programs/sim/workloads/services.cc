@@ -41,7 +41,7 @@ std::unique_ptr<Frontend> open_frontend(const Frontend::Dependencies& deps) {
   return std::make_unique<D>(deps.node);
 }
 
-constexpr SimulatedService kSimulated[] = {
+constexpr ServiceDefinition kSimulated[] = {
     {.is_used =
          [](const SimulationPlan& plan) {
            return plan.cached_percent + plan.write_back_clients != 0;
@@ -84,6 +84,6 @@ constexpr SimulatedService kSimulated[] = {
 
 }  // namespace
 
-SimulatedServices simulated_services() { return kSimulated; }
+ServiceDefinitions simulated_services() { return kSimulated; }
 
 }  // namespace quorate::sim

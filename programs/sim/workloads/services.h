@@ -71,6 +71,6 @@ class VerbFrontend final : public Frontend {
   verb::ApiOf<Machine> api_;
 };
 
-[[nodiscard]] SimulatedServices simulated_services();
+[[nodiscard]] ServiceDefinitions simulated_services();
 
 }  // namespace quorate::sim

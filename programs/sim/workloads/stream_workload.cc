@@ -65,7 +65,7 @@ void StreamWorkload::submit() {
     return;
   }
   const uint64_t number = jobs_.size() + 1;
-  Job& job = jobs_[number];
+  TrackedJob& job = jobs_[number];
   if (prng_.bernoulli(2, 3)) {
     job.name = "steady-" + std::to_string(prng_.below(kSteadyNames));
   } else {
@@ -100,10 +100,11 @@ void StreamWorkload::cancel() {
     if (via != nullptr && !job.may_have_ended && job.name.starts_with("brief") &&
         prng_.bernoulli(1, 3)) {
       job.may_have_ended = true;
-      via->api().call(stream::Cancel{job.name, job.pool}, {.timeout = kJobTimeout},
-                      [this](const Result<stream::EndResult>& ended, const state::AnswerOrigin&) {
-                        world_.count(ended.ok() ? "stream_cancelled" : "stream_not_cancelled");
-                      });
+      via->api().call(
+          stream::Cancel{job.name, job.pool}, {.timeout = kJobTimeout},
+          [this](const Result<stream::JobEndResult>& ended, const state::AnswerOrigin&) {
+            world_.count(ended.ok() ? "stream_cancelled" : "stream_not_cancelled");
+          });
       return;
     }
   }
@@ -270,7 +271,7 @@ void StreamWorkload::return_job(Worker& worker, std::string_view job, Token toke
     via->api().call(
         stream::EndAttempt{worker.name, worker.pool, job, token, AttemptOutcome::kReturned, {}},
         {.timeout = kJobTimeout},
-        [this](const Result<stream::EndResult>& ended, const state::AnswerOrigin&) {
+        [this](const Result<stream::JobEndResult>& ended, const state::AnswerOrigin&) {
           world_.count(ended.ok() ? "stream_returned" : "stream_not_returned");
         });
   }
@@ -283,7 +284,7 @@ void StreamWorkload::work(Worker& worker, Token token) {
   if (attempt == worker.attempts.end()) {
     return;
   }
-  Job& job = jobs_.at(attempt->second.job);
+  TrackedJob& job = jobs_.at(attempt->second.job);
   if (job.is_fatal) {
     end(worker, token, AttemptOutcome::kFatal);
   } else if (attempt->second.complete >= job.length) {
@@ -363,13 +364,13 @@ void StreamWorkload::end(Worker& worker, Token token, AttemptOutcome outcome) {
     return;
   }
   const Attempt ended = attempt->second;
-  Job& job = jobs_.at(ended.job);
+  TrackedJob& job = jobs_.at(ended.job);
   const bool is_last = outcome != AttemptOutcome::kBroken;
   job.may_have_ended |= is_last;
   via->api().call(
       stream::EndAttempt{worker.name, worker.pool, job.name, token, outcome, "no reason"},
       {.timeout = kJobTimeout},
-      [=, this, &worker, life = worker.life](const Result<stream::EndResult>& answer,
+      [=, this, &worker, life = worker.life](const Result<stream::JobEndResult>& answer,
                                              const state::AnswerOrigin& origin) {
         if (answer.ok()) {
           world_.count("stream_" +
@@ -385,14 +386,14 @@ void StreamWorkload::end(Worker& worker, Token token, AttemptOutcome outcome) {
 
 // ---- checks -------------------------------------------------------------------------------------
 
-void StreamWorkload::note(uint64_t number, const Event& event) {
-  Job& job = jobs_.at(number);
-  for (const Event& other : job.events) {
+void StreamWorkload::note(uint64_t number, const JobObservation& event) {
+  TrackedJob& job = jobs_.at(number);
+  for (const JobObservation& other : job.events) {
     if (other.at == event.at) {
       continue;  // the order of commands within one entry is unknown
     }
-    const Event& before = other.at < event.at ? other : event;
-    const Event& after = other.at < event.at ? event : other;
+    const JobObservation& before = other.at < event.at ? other : event;
+    const JobObservation& after = other.at < event.at ? event : other;
     const std::string what = job.name + " (script " + std::to_string(number) + ")";
     if (before.is_end) {
       complain(what + " was updated after it had ended");
@@ -407,7 +408,7 @@ void StreamWorkload::note(uint64_t number, const Event& event) {
 }
 
 void StreamWorkload::note_state(uint64_t number, uint64_t checkpoint, std::string_view state) {
-  Job& job = jobs_.at(number);
+  TrackedJob& job = jobs_.at(number);
   const std::string& known = job.states.try_emplace(checkpoint, state).first->second;
   if (known != state) {
     complain("checkpoint " + std::to_string(checkpoint) + " of " + job.name +
@@ -417,7 +418,7 @@ void StreamWorkload::note_state(uint64_t number, uint64_t checkpoint, std::strin
 
 std::string StreamWorkload::active() {
   for (uint32_t group = 1; group <= cluster_.plan().groups; ++group) {
-    const state::LocalRead here = newest(GroupId(group), state::ServiceId::kStream);
+    const state::LocalReadView here = newest(GroupId(group), state::ServiceId::kStream);
     const auto* const state = state::typed<stream::State>(here.machine);
     if (state == nullptr) {
       continue;

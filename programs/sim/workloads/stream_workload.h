@@ -45,7 +45,7 @@ class StreamWorkload final : public Workload {
 
  private:
   // One response of the cluster about a job, with the log index (`at`) at which it was produced.
-  struct Event {
+  struct JobObservation {
     Index at;
     Token token;  // the fencing token of the attempt
     uint64_t checkpoint = 0;
@@ -53,7 +53,7 @@ class StreamWorkload final : public Workload {
   };
   // One submitted job. The job's script is just the job's number, so that a worker can distinguish
   // jobs with the same name.
-  struct Job {
+  struct TrackedJob {
     std::string name = {};
     std::string_view pool = {};
     uint64_t length = 0;   // the job finishes after this many checkpoints
@@ -62,7 +62,7 @@ class StreamWorkload final : public Workload {
     bool is_submitted = false;    // the submission was acknowledged
     bool may_have_ended = false;  // a request to cancel or end the job has been sent
     uint64_t failures = 0;
-    std::vector<Event> events = {};
+    std::vector<JobObservation> events = {};
     // The state of each completed checkpoint, by number.
     std::map<uint64_t, std::string> states = {};
   };
@@ -105,7 +105,7 @@ class StreamWorkload final : public Workload {
   void end(Worker& worker, Token token, service::stream::AttemptOutcome outcome);
   void return_job(Worker& worker, std::string_view job, Token token);
 
-  void note(uint64_t job, const Event& event);
+  void note(uint64_t job, const JobObservation& event);
   void note_state(uint64_t job, uint64_t number, std::string_view state);
   // Describes a job that is still waiting or running according to the most up-to-date replicas, or
   // returns "".
@@ -117,7 +117,7 @@ class StreamWorkload final : public Workload {
   }
 
   std::vector<Worker> workers_;
-  std::map<uint64_t, Job> jobs_;  // by number
+  std::map<uint64_t, TrackedJob> jobs_;  // by number
   uint64_t last_life_ = 0;
 };
 

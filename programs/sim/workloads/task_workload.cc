@@ -43,7 +43,7 @@ void TaskWorkload::stop() {
   }
 }
 
-TaskWorkload::Task& TaskWorkload::task_of(const AttemptKey& attempt) {
+TaskWorkload::TrackedTask& TaskWorkload::task_of(const AttemptKey& attempt) {
   return runs_.at(leases_.at(attempt).run).tasks.at(attempt.second.task.value() - 1);
 }
 
@@ -53,13 +53,13 @@ void TaskWorkload::submit() {
   }
   world_.after(pause() * 8, [this] { submit(); });
   const uint64_t number = runs_.size() + 1;
-  Run& run = runs_[number];
+  TrackedRun& run = runs_[number];
   run.name = std::to_string(number);
   run.pool = kPools[prng_.below(std::size(kPools))];
   run.retries = prng_.below(3);
   run.tasks.resize(1 + prng_.below(kTasksMax));
   for (uint64_t at = 0; at < run.tasks.size(); ++at) {
-    Task& task = run.tasks[at];
+    TrackedTask& task = run.tasks[at];
     task.cpu = 1 + prng_.below(2);
     if (prng_.bernoulli(1, 3)) {
       task.lock = "lock-" + std::to_string(prng_.below(kFleetLocks));
@@ -79,7 +79,7 @@ void TaskWorkload::submit() {
 
 // Submits the run's tasks in several batches, and repeats each batch until it is acknowledged.
 void TaskWorkload::send(uint64_t number) {
-  Run& run = runs_.at(number);
+  TrackedRun& run = runs_.at(number);
   if (run.sent == run.tasks.size()) {
     return;
   }
@@ -95,7 +95,7 @@ void TaskWorkload::send(uint64_t number) {
   part.plan.retries = run.retries;
   part.plan.backoff = Duration::millis(50);
   for (uint64_t at = run.sent; at < end; ++at) {
-    const Task& task = run.tasks[at];
+    const TrackedTask& task = run.tasks[at];
     task::Submit::Task& sent = part.tasks.emplace_back();
     sent.name = run.name;
     sent.cpu = task.cpu;
@@ -107,7 +107,7 @@ void TaskWorkload::send(uint64_t number) {
   via->api().call(
       part, {.timeout = kFleetTimeout},
       [this, number, end](const Result<task::SubmitResult>& answer, const state::AnswerOrigin&) {
-        Run& sent = runs_.at(number);
+        TrackedRun& sent = runs_.at(number);
         if (answer.ok() && end > sent.sent) {
           world_.count(answer->known > 0 ? "task_known" : "task_submitted");
           const bool is_first = std::exchange(sent.sent, end) == 0;
@@ -124,7 +124,7 @@ void TaskWorkload::send(uint64_t number) {
 }
 
 void TaskWorkload::cancel(uint64_t number) {
-  Run& run = runs_.at(number);
+  TrackedRun& run = runs_.at(number);
   run.is_cancelled = true;
   NodeId node;
   if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
@@ -138,7 +138,7 @@ void TaskWorkload::cancel(uint64_t number) {
 // ---- clients that follow the events of a run ----------------------------------------------------
 
 void TaskWorkload::follow(uint64_t number) {
-  Run& run = runs_.at(number);
+  TrackedRun& run = runs_.at(number);
   if (run.is_over) {
     return;
   }
@@ -177,7 +177,7 @@ void TaskWorkload::follow(uint64_t number) {
 }
 
 void TaskWorkload::on_events(uint64_t number, const task::EventPage& page) {
-  Run& run = runs_.at(number);
+  TrackedRun& run = runs_.at(number);
   for (const task::TaskView& view : page.tasks) {
     if (view.sequence <= run.seen || !run.ended.insert(view.task).second) {
       complain("the completion of a task of run " + run.name + " was seen twice");
@@ -196,7 +196,7 @@ void TaskWorkload::on_events(uint64_t number, const task::EventPage& page) {
 }
 
 void TaskWorkload::audit(uint64_t number, uint64_t after) {
-  Run& run = runs_.at(number);
+  TrackedRun& run = runs_.at(number);
   NodeId node;
   TaskFrontend* const via = any_frontend<TaskFrontend>(node);
   if (via == nullptr) {
@@ -210,7 +210,7 @@ void TaskWorkload::audit(uint64_t number, uint64_t after) {
           world_.after(kAgain, [this, number, after] { audit(number, after); });
           return;
         }
-        Run& ended = runs_.at(number);
+        TrackedRun& ended = runs_.at(number);
         if (page->submitted != page->ended || page->submitted < ended.sent) {
           complain("run " + ended.name + " has unfinished tasks");
         }
@@ -223,7 +223,7 @@ void TaskWorkload::audit(uint64_t number, uint64_t after) {
       });
 }
 
-void TaskWorkload::check_proof(Run& run, const task::AuditEntry& proof,
+void TaskWorkload::check_proof(TrackedRun& run, const task::AuditEntry& proof,
                                std::map<TaskNumber, task::AuditEntry>& proofs) {
   proofs[proof.task] = proof;
   const std::string name = "task " + std::to_string(proof.task.value()) + " of run " + run.name;

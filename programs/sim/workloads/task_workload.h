@@ -48,24 +48,24 @@ class TaskWorkload final : public Workload {
   [[nodiscard]] std::string unfinished() override;
 
  private:
-  using Attempt = service::task::Attempt;
+  using AttemptId = service::task::AttemptId;
   // Identifies an attempt (one execution of a task) by its worker pool and its id. The id alone is
   // unique only within a pool.
-  using AttemptKey = std::pair<std::string_view, Attempt>;
+  using AttemptKey = std::pair<std::string_view, AttemptId>;
   using TaskNumber = service::task::TaskNumber;
   using Sequence = service::task::Sequence;
 
-  struct Task {
+  struct TrackedTask {
     uint64_t cpu = 1;
     std::string lock = {};
     std::vector<TaskNumber> after = {};
     bool needs_success = false;  // the tasks in `after` must succeed, not just end
-    Attempt counted = {};
+    AttemptId counted = {};
   };
-  struct Run {
+  struct TrackedRun {
     std::string name = {};
     std::string_view pool = {};
-    std::vector<Task> tasks = {};
+    std::vector<TrackedTask> tasks = {};
     uint64_t retries = 0;
     uint64_t sent = 0;          // how many of the tasks the cluster has acknowledged
     bool is_cancelled = false;  // a user has asked to cancel the run
@@ -93,10 +93,11 @@ class TaskWorkload final : public Workload {
     bool is_pushed = false;  // the worker is in push mode, and fetches its tasks with FetchLeases
     Sequence last = {};      // the cursor for FetchLeases: the newest lease received
     Instant heard = {};      // when the last acknowledged heartbeat was sent; zero: never
-    std::set<Attempt> running = {};
-    std::set<Attempt> done = {};  // finished; the results are on the worker's simulated disk
-    std::set<Attempt> stopping = {};
-    std::set<Attempt> refused = {};  // attempts that were cancelled before the worker received them
+    std::set<AttemptId> running = {};
+    std::set<AttemptId> done = {};  // finished; the results are on the worker's simulated disk
+    std::set<AttemptId> stopping = {};
+    std::set<AttemptId> refused =
+        {};  // attempts that were cancelled before the worker received them
   };
 
   void submit();
@@ -105,7 +106,7 @@ class TaskWorkload final : public Workload {
   void follow(uint64_t number);
   void on_events(uint64_t number, const service::task::EventPage& page);
   void audit(uint64_t number, uint64_t after);
-  void check_proof(Run& run, const service::task::AuditEntry& proof,
+  void check_proof(TrackedRun& run, const service::task::AuditEntry& proof,
                    std::map<TaskNumber, service::task::AuditEntry>& proofs);
 
   void begin(Worker& worker);
@@ -113,22 +114,23 @@ class TaskWorkload final : public Workload {
   void enlist(Worker& worker);
   void request_tasks(Worker& worker);
   void on_taken(Worker& worker, const service::task::LeaseResult& taken, Index at);
-  void check_locks(const Worker& worker, const Attempt& attempt);
+  void check_locks(const Worker& worker, const AttemptId& attempt);
   [[nodiscard]] bool is_registered(const Worker& worker) const;
-  void stop_process(Worker& worker, const Attempt& attempt);
-  void confirm_stop(const Worker& worker, const Attempt& attempt);
+  void stop_process(Worker& worker, const AttemptId& attempt);
+  void confirm_stop(const Worker& worker, const AttemptId& attempt);
   void send_heartbeat(Worker& worker);
   void on_heartbeat(Worker& worker, Instant sent,
                     const Result<service::task::HeartbeatResult>& heartbeat_result, Index at);
-  void check_living(const Worker& worker, const std::vector<Attempt>& living, Index at);
-  void finish(Worker& worker, const Attempt& attempt);
+  void check_living(const Worker& worker, const std::vector<AttemptId>& living, Index at);
+  void finish(Worker& worker, const AttemptId& attempt);
   void report(Worker& worker);
-  void on_disposition(const AttemptKey& attempt, service::task::Disposition disposition, Index at);
+  void on_disposition(const AttemptKey& attempt, service::task::ResultDisposition disposition,
+                      Index at);
   // Exempts the worker's attempts from the checks that assume it still owns their tasks, because
   // the cluster may have given those tasks to other workers.
   void doubt(const Worker& worker);
 
-  [[nodiscard]] Task& task_of(const AttemptKey& attempt);
+  [[nodiscard]] TrackedTask& task_of(const AttemptKey& attempt);
   // Schedules the action to run in the worker's process after `delay`. The action is dropped if the
   // worker dies, and postponed while the worker is stalled.
   void later(const Worker& worker, Duration delay, World::Action action) {
@@ -136,7 +138,7 @@ class TaskWorkload final : public Workload {
   }
 
   std::vector<Worker> workers_;
-  std::map<uint64_t, Run> runs_;  // by run number, which is also the run's name
+  std::map<uint64_t, TrackedRun> runs_;  // by run number, which is also the run's name
   std::map<AttemptKey, Lease> leases_;
   std::map<uint64_t, std::map<TaskNumber, service::task::AuditEntry>> proofs_;
 };

@@ -128,7 +128,7 @@ void UnloggedCacheWorkload::read(Client& client, node::Node& node) {
         const Result<HomeAnswer> found =
             status.ok() ? coherence::decode_home_answer(answer) : Result<HomeAnswer>(status);
         if (found.ok()) {
-          const bool has_value = found->state == HomeAnswer::State::kValue;
+          const bool has_value = found->state == HomeAnswer::KeyState::kValue;
           judge(owner, epoch, floor, acknowledged,
                 has_value ? std::strtoull(std::string(found->value).c_str(), nullptr, 10) : 0);
         }

@@ -62,8 +62,8 @@ void TaskWorkload::disturb(Worker& worker) {
 }
 
 void TaskWorkload::doubt(const Worker& worker) {
-  for (const std::set<Attempt>* const all : {&worker.running, &worker.done}) {
-    for (const Attempt& attempt : *all) {
+  for (const std::set<AttemptId>* const all : {&worker.running, &worker.done}) {
+    for (const AttemptId& attempt : *all) {
       leases_.at({worker.pool, attempt}).is_certain = false;
     }
   }
@@ -169,7 +169,7 @@ void TaskWorkload::request_tasks(Worker& worker) {
 }
 
 void TaskWorkload::on_taken(Worker& worker, const task::LeaseResult& taken, Index at) {
-  for (const task::Lease& given : taken.tasks) {
+  for (const task::LeasedTask& given : taken.tasks) {
     if (worker.refused.contains(given.attempt)) {
       continue;
     }
@@ -197,7 +197,7 @@ bool TaskWorkload::is_registered(const Worker& worker) const {
 
 // Called when a worker starts an attempt. Checks that no other running attempt in the pool has the
 // same lock.
-void TaskWorkload::check_locks(const Worker& worker, const Attempt& attempt) {
+void TaskWorkload::check_locks(const Worker& worker, const AttemptId& attempt) {
   const std::string& lock = task_of({worker.pool, attempt}).lock;
   if (lock.empty() || !is_registered(worker)) {
     return;
@@ -206,7 +206,7 @@ void TaskWorkload::check_locks(const Worker& worker, const Attempt& attempt) {
     if (other.pool != worker.pool || !is_registered(other)) {
       continue;
     }
-    for (const Attempt& running : other.running) {
+    for (const AttemptId& running : other.running) {
       const AttemptKey named = {other.pool, running};
       if (leases_.at(named).instance == other.instance && task_of(named).lock == lock) {
         complain("two running tasks hold the same lock");
@@ -231,7 +231,7 @@ void TaskWorkload::send_heartbeat(Worker& worker) {
   if (via == nullptr) {
     return;
   }
-  const std::vector<Attempt> held(worker.running.begin(), worker.running.end());
+  const std::vector<AttemptId> held(worker.running.begin(), worker.running.end());
   via->api().call(task::Heartbeat{worker.name, worker.pool, worker.instance, held},
                   {.timeout = kHeartbeatInterval},
                   [this, &worker, held, life = worker.life, instance = worker.instance,
@@ -241,9 +241,9 @@ void TaskWorkload::send_heartbeat(Worker& worker) {
                       return;
                     }
                     if (heartbeat_result.ok()) {
-                      std::vector<Attempt> living;
+                      std::vector<AttemptId> living;
                       std::copy_if(held.begin(), held.end(), std::back_inserter(living),
-                                   [&](const Attempt& attempt) {
+                                   [&](const AttemptId& attempt) {
                                      const auto& stop = heartbeat_result->stop;
                                      return std::find(stop.begin(), stop.end(), attempt) ==
                                             stop.end();
@@ -258,7 +258,7 @@ void TaskWorkload::on_heartbeat(Worker& worker, Instant sent,
                                 const Result<task::HeartbeatResult>& heartbeat_result, Index) {
   if (heartbeat_result.ok()) {
     worker.heard = std::max(worker.heard, sent);
-    for (const Attempt& attempt : heartbeat_result->stop) {
+    for (const AttemptId& attempt : heartbeat_result->stop) {
       if (worker.running.contains(attempt)) {
         stop_process(worker, attempt);
       } else if (!worker.done.contains(attempt)) {
@@ -276,7 +276,7 @@ void TaskWorkload::on_heartbeat(Worker& worker, Instant sent,
 
 // Stops the process of a cancelled attempt. It takes a random time to exit, during which it still
 // uses its lock.
-void TaskWorkload::stop_process(Worker& worker, const Attempt& attempt) {
+void TaskWorkload::stop_process(Worker& worker, const AttemptId& attempt) {
   if (!worker.stopping.insert(attempt).second) {
     return;
   }
@@ -292,7 +292,7 @@ void TaskWorkload::stop_process(Worker& worker, const Attempt& attempt) {
 
 // Notifies the cluster that a cancelled attempt has stopped. No retry is needed: each request for
 // tasks (LeaseTasks) lists the worker's attempts, and a missing attempt counts as stopped too.
-void TaskWorkload::confirm_stop(const Worker& worker, const Attempt& attempt) {
+void TaskWorkload::confirm_stop(const Worker& worker, const AttemptId& attempt) {
   NodeId node;
   if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
     via->api().call(task::Report{worker.pool, {{attempt, task::Verdict::kLost}}},
@@ -304,12 +304,12 @@ void TaskWorkload::confirm_stop(const Worker& worker, const Attempt& attempt) {
 // Checks a heartbeat response, which says that the worker still owned the task attempts in `living`
 // at log index `at`. Up to that index, no newer attempt may have received the same task or lock.
 // Together, the attempts in `living` must not exceed the worker's CPU capacity.
-void TaskWorkload::check_living(const Worker& worker, const std::vector<Attempt>& living,
+void TaskWorkload::check_living(const Worker& worker, const std::vector<AttemptId>& living,
                                 Index at) {
   uint64_t cpu = 0;
-  for (const Attempt& attempt : living) {
+  for (const AttemptId& attempt : living) {
     const Lease& lease = leases_.at({worker.pool, attempt});
-    const Task& task = task_of({worker.pool, attempt});
+    const TrackedTask& task = task_of({worker.pool, attempt});
     if (!lease.is_certain) {
       continue;
     }
@@ -332,7 +332,7 @@ void TaskWorkload::check_living(const Worker& worker, const std::vector<Attempt>
 
 // ---- results ------------------------------------------------------------------------------------
 
-void TaskWorkload::finish(Worker& worker, const Attempt& attempt) {
+void TaskWorkload::finish(Worker& worker, const AttemptId& attempt) {
   if (worker.running.erase(attempt) == 0) {
     return;  // the attempt was stopped before it finished
   }
@@ -349,7 +349,7 @@ void TaskWorkload::report(Worker& worker) {
     return;
   }
   task::Report command{.pool = worker.pool};
-  for (const Attempt& attempt : worker.done) {
+  for (const AttemptId& attempt : worker.done) {
     command.results.push_back({.attempt = attempt,
                                .verdict = leases_.at({worker.pool, attempt}).reported,
                                .duration = Duration::millis(prng_.between(1, 50))});
@@ -367,15 +367,16 @@ void TaskWorkload::report(Worker& worker) {
                   });
 }
 
-void TaskWorkload::on_disposition(const AttemptKey& attempt, task::Disposition disposition,
+void TaskWorkload::on_disposition(const AttemptKey& attempt, task::ResultDisposition disposition,
                                   Index at) {
-  world_.count("task_result_" +
-               std::string(verb::kNamesOf<task::Disposition>[static_cast<size_t>(disposition)]));
-  if (disposition != task::Disposition::kCounted) {
+  world_.count(
+      "task_result_" +
+      std::string(verb::kNamesOf<task::ResultDisposition>[static_cast<size_t>(disposition)]));
+  if (disposition != task::ResultDisposition::kCounted) {
     return;
   }
-  Task& task = task_of(attempt);
-  if (task.counted != Attempt() && task.counted != attempt.second) {
+  TrackedTask& task = task_of(attempt);
+  if (task.counted != AttemptId() && task.counted != attempt.second) {
     complain("two results of one task were accepted");
   }
   task.counted = attempt.second;

@@ -17,7 +17,7 @@ constexpr Duration kPollInterval = Duration::millis(5);
 
 }  // namespace
 
-Cluster::Cluster(World& world, const SimulationPlan& plan, SimulatedServices services)
+Cluster::Cluster(World& world, const SimulationPlan& plan, ServiceDefinitions services)
     : world_(world), plan_(plan), services_(services), network_(world), prng_(world.fork_prng()) {
   network_.set_model(plan.link);
   network_.set_round_trip([&plan](NodeId from, NodeId to) { return plan.round_trip(from, to); });
@@ -37,7 +37,7 @@ void Cluster::add_services(state::Registry& registry, bool is_newer, state::Spil
     }
     return state::host<OlderRegisterMachine>();
   });
-  for (const SimulatedService& service : services_) {
+  for (const ServiceDefinition& service : services_) {
     if (service.add != nullptr && service.is_used(plan_)) {
       service.add(plan_, disk, registry);
     }
@@ -127,7 +127,7 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
     options.block = 2;
   }
   options.yield_points_per_turn = static_cast<uint32_t>(1 + (start + id.value()) % 3);
-  for (const SimulatedService& service : services_) {
+  for (const ServiceDefinition& service : services_) {
     if (service.cached != nullptr && service.is_used(plan_)) {
       service.cached(options.cache.rules);
     }
@@ -196,7 +196,7 @@ bool Cluster::start(NodeId id) {
 // Sets up a new process and opens its client frontends. If the simulation uses automatic replica
 // placement, starts it. Otherwise gives the node the addresses of its peers.
 void Cluster::enter(NodeId id, Process& process) {
-  for (const SimulatedService& service : services_) {
+  for (const ServiceDefinition& service : services_) {
     if (service.open != nullptr && service.is_used(plan_)) {
       process.frontends.push_back(
           service.open({plan_, *process.node, *process.timer, process.life}));
@@ -217,8 +217,8 @@ void Cluster::enter(NodeId id, Process& process) {
     options.dead_after = Duration::seconds(2);
     options.balance_after = Duration::seconds(1);
     options.destroy_after = Duration::seconds(1);
-    process.placement =
-        std::make_unique<node::Placement>(*process.node, *process.clock, *process.timer, options);
+    process.placement = std::make_unique<node::PlacementDriver>(*process.node, *process.clock,
+                                                                *process.timer, options);
     return;
   }
   for (const NodeId peer : ids_) {
@@ -284,7 +284,7 @@ void Cluster::end(NodeId id, CrashKind how) {
   }
 }
 
-// Runs periodically in simulations without node::Placement, and does two of its jobs:
+// Runs periodically in simulations without node::PlacementDriver, and does two of its jobs:
 // - It creates a replica on every node that a group's Raft configuration lists.
 // - It activates the highest format level (data format version) that all nodes support.
 // Unlike in production, the level is not persisted. The simulator can therefore still downgrade a
@@ -430,7 +430,7 @@ void Cluster::collect_counters(const node::Node& node) {
     first_violation_ = "node " + std::to_string(node.id().value()) +
                        " diverged from its leader, although no disk was rolled back";
   }
-  const coherence::NodeStats cached = node.cache().stats();
+  const coherence::NodeCacheStats cached = node.cache().stats();
   for (const auto& [number, region] : cached.regions) {
     world_.count("cache_hit", region.hits);
     world_.count("cache_evicted", region.evictions);
@@ -503,7 +503,7 @@ node::Node* Cluster::node(NodeId id) {
   return m.process->node.get();
 }
 
-node::Placement* Cluster::placement(NodeId id) {
+node::PlacementDriver* Cluster::placement(NodeId id) {
   Machine& m = machine(id);
   if (m.process == nullptr) {
     return nullptr;

@@ -8,10 +8,10 @@
 // its process, as a supervisor would.
 //
 // Replicas are placed in one of two ways. If the plan sets `placement 1`, each process runs
-// node::Placement as in production, machines are added and removed (admit, retire), and node ids
-// are never reused. Otherwise the fault injector proposes random membership changes, and the
-// simulator creates the replicas for the new members. That tests changes that node::Placement never
-// makes.
+// node::PlacementDriver as in production, machines are added and removed (admit, retire), and node
+// ids are never reused. Otherwise the fault injector proposes random membership changes, and the
+// simulator creates the replicas for the new members. That tests changes that node::PlacementDriver
+// never makes.
 #pragma once
 
 #include <memory>
@@ -62,9 +62,9 @@ class Frontend {
 
 // Describes a service that simulated nodes can run. All services are listed in
 // workloads/services.cc.
-struct SimulatedService {
+struct ServiceDefinition {
   bool (*is_used)(const SimulationPlan& plan);
-  // Registers the service's state machine. Null if another SimulatedService already registers it.
+  // Registers the service's state machine. Null if another ServiceDefinition already registers it.
   void (*add)(const SimulationPlan& plan, state::SpillDisk& disk,
               state::Registry& registry) = nullptr;
   // Creates the frontend for one process. Null if the service needs none.
@@ -72,7 +72,7 @@ struct SimulatedService {
   // Registers the rule that says which responses of the service may be cached. Null if none may be.
   void (*cached)(coherence::CachingRules& rules) = nullptr;
 };
-using SimulatedServices = std::span<const SimulatedService>;
+using ServiceDefinitions = std::span<const ServiceDefinition>;
 
 class Cluster {
  public:
@@ -83,7 +83,7 @@ class Cluster {
   };
 
   // Each node runs only those `services` that the plan uses.
-  Cluster(World& world, const SimulationPlan& plan, SimulatedServices services = {});
+  Cluster(World& world, const SimulationPlan& plan, ServiceDefinitions services = {});
   ~Cluster();
 
   // ---- processes ------------------------------------------------------------------------------
@@ -130,9 +130,9 @@ class Cluster {
   // Returns true if the newer release has ever run on this machine. Other nodes may then still
   // assume that it supports the newer commands.
   [[nodiscard]] bool has_run_newer(NodeId id) const { return machine(id).has_run_newer; }
-  // Returns the node's Placement, which moves replicas between nodes. It is null while the process
-  // is not running, and if the scenario (SimulationPlan) does not enable placement.
-  [[nodiscard]] node::Placement* placement(NodeId id);
+  // Returns the node's PlacementDriver, which moves replicas between nodes. It is null while the
+  // process is not running, and if the scenario (SimulationPlan) does not enable placement.
+  [[nodiscard]] node::PlacementDriver* placement(NodeId id);
   // Returns the node's frontend of type D. It is null while the process is not running, and in
   // plans that do not use the service.
   template <class D>
@@ -162,7 +162,7 @@ class Cluster {
   [[nodiscard]] NodeId leader_of(GroupId group);
   [[nodiscard]] Network& network() { return network_; }
   [[nodiscard]] DiskImage& disk(NodeId id) { return machine(id).image; }
-  [[nodiscard]] ClockModel& clock(NodeId id) { return machine(id).clock; }
+  [[nodiscard]] DriftingClock& clock(NodeId id) { return machine(id).clock; }
   [[nodiscard]] const SimulationPlan& plan() const { return plan_; }
   [[nodiscard]] bool has_services() const { return !services_.empty(); }
   [[nodiscard]] World& world() { return world_; }
@@ -200,13 +200,13 @@ class Cluster {
     std::unique_ptr<node::SpillFiles> spill;
     state::Registry registry;
     std::unique_ptr<node::Node> node;
-    std::unique_ptr<node::Placement> placement;
+    std::unique_ptr<node::PlacementDriver> placement;
     std::vector<std::unique_ptr<Frontend>> frontends;
     ~Process();
   };
   struct Machine {
     explicit Machine(World& world) : clock(world), image(world) {}
-    ClockModel clock;
+    DriftingClock clock;
     DiskImage image;
     std::unique_ptr<Process> process;
     std::vector<uint64_t> births;  // by group; see birth(). Odd while the replica exists.
@@ -232,9 +232,9 @@ class Cluster {
   [[nodiscard]] std::string unsettled(NodeId id, const meta::ClusterMap& map);
   [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters,
                                 const meta::ClusterMap& map) const;
-  // Stands in for node::Placement in plans without it: creates a replica on each node that is a
-  // member of a group. It reads the membership from every replica, because the leader that proposed
-  // a membership change may have died since.
+  // Stands in for node::PlacementDriver in plans without it: creates a replica on each node that is
+  // a member of a group. It reads the membership from every replica, because the leader that
+  // proposed a membership change may have died since.
   void place();
   void invite(GroupId group, const raft::Config& config);
   void collect_counters(const node::Node& node);
@@ -242,7 +242,7 @@ class Cluster {
 
   World& world_;
   const SimulationPlan& plan_;
-  const SimulatedServices services_;
+  const ServiceDefinitions services_;
   Network network_;
   bool upgraded_ = false;
   Prng prng_;

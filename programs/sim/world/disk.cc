@@ -132,7 +132,7 @@ void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::Syn
   for (const std::string_view piece : pieces) {
     change.bytes.append(piece);
   }
-  const DiskModel& model = image_.model_;
+  const DiskParameters& model = image_.model_;
   Prng& prng = image_.prng_;
   int64_t nanos =
       prng.between(model.write_min.nanos(), model.write_max.nanos()) +
@@ -380,7 +380,7 @@ void DiskImage::settle_names() {
       return path == name || path.starts_with(name + "/");
     });
   };
-  for (const NameChange& change : names_unsynced_) {
+  for (const DirectoryOp& change : names_unsynced_) {
     if (hit(change.source) || hit(change.target) || !prng_.bernoulli(1, 2)) {
       world_.count("name_lost");
       lost.push_back(change.source);
@@ -395,19 +395,19 @@ void DiskImage::settle_names() {
   now_ = durable_;
 }
 
-void DiskImage::apply(Tree& tree, const NameChange& change) {
+void DiskImage::apply(Tree& tree, const DirectoryOp& change) {
   switch (change.kind) {
-    case NameKind::kCreate: tree[change.source] = change.inode; break;
-    case NameKind::kDirectory: tree.emplace(change.source, nullptr); break;
-    case NameKind::kRemove: tree.erase(change.source); break;
-    case NameKind::kRename:
+    case DirectoryOpKind::kCreate: tree[change.source] = change.inode; break;
+    case DirectoryOpKind::kDirectory: tree.emplace(change.source, nullptr); break;
+    case DirectoryOpKind::kRemove: tree.erase(change.source); break;
+    case DirectoryOpKind::kRename:
       tree.erase(change.source);
       tree[change.target] = change.inode;
       break;
   }
 }
 
-void DiskImage::rename_change(NameChange change) {
+void DiskImage::rename_change(DirectoryOp change) {
   apply(now_, change);
   names_unsynced_.push_back(std::move(change));
 }
@@ -491,7 +491,7 @@ Status Disk::make_directory(const std::string& raw) {
   if (!parent.empty() && !image_.now_.contains(parent)) {
     return no_such(parent);
   }
-  image_.rename_change({DiskImage::NameKind::kDirectory, path, "", nullptr});
+  image_.rename_change({DiskImage::DirectoryOpKind::kDirectory, path, "", nullptr});
   return {};
 }
 
@@ -531,7 +531,7 @@ Result<std::unique_ptr<env::File>> Disk::open(const std::string& path, env::Open
     return no_such(path);
   }
   auto inode = std::make_shared<DiskImage::Inode>();
-  image_.rename_change({DiskImage::NameKind::kCreate, path, "", inode});
+  image_.rename_change({DiskImage::DirectoryOpKind::kCreate, path, "", inode});
   return std::unique_ptr<env::File>(std::make_unique<File>(image_, inode, life_, writable));
 }
 
@@ -547,7 +547,7 @@ Status Disk::rename(const std::string& source, const std::string& target) {
   if (replaced != image_.now_.end() && replaced->second != nullptr) {
     image_.bytes_ -= replaced->second->now.size();
   }
-  image_.rename_change({DiskImage::NameKind::kRename, source, target, it->second});
+  image_.rename_change({DiskImage::DirectoryOpKind::kRename, source, target, it->second});
   return {};
 }
 
@@ -562,7 +562,7 @@ Status Disk::remove(const std::string& path) {
   if (it->second != nullptr) {
     image_.bytes_ -= it->second->now.size();
   }
-  image_.rename_change({DiskImage::NameKind::kRemove, path, "", it->second});
+  image_.rename_change({DiskImage::DirectoryOpKind::kRemove, path, "", it->second});
   return {};
 }
 
@@ -574,8 +574,8 @@ Status Disk::sync_directory(const std::string& raw) {
   const std::string path = clean(raw);
   // Syncing a directory makes only its own creates, renames and removes durable. Changes in other
   // directories stay unsynced.
-  std::vector<DiskImage::NameChange> kept;
-  for (DiskImage::NameChange& change : image_.names_unsynced_) {
+  std::vector<DiskImage::DirectoryOp> kept;
+  for (DiskImage::DirectoryOp& change : image_.names_unsynced_) {
     const bool covered = parent_of(change.source) == path ||
                          (!change.target.empty() && parent_of(change.target) == path);
     if (covered) {
@@ -589,7 +589,7 @@ Status Disk::sync_directory(const std::string& raw) {
 }
 
 void Disk::rename_durably(const std::string& source, const std::string& target, RenameDone done) {
-  const DiskModel& model = image_.model_;
+  const DiskParameters& model = image_.model_;
   const auto some = [this](Duration min, Duration max) {
     return Duration::nanos(image_.prng_.between(min.nanos(), max.nanos()));
   };

@@ -32,7 +32,7 @@
 
 namespace quorate::sim {
 
-struct DiskModel {
+struct DiskParameters {
   Duration write_min = Duration::micros(20);
   Duration write_max = Duration::micros(120);
   Duration sync_min = Duration::micros(80);
@@ -60,8 +60,8 @@ class DiskImage {
  public:
   explicit DiskImage(World& world) : world_(world), prng_(world.fork_prng()) {}
 
-  void set_model(const DiskModel& model) { model_ = model; }
-  [[nodiscard]] const DiskModel& model() const { return model_; }
+  void set_model(const DiskParameters& model) { model_ = model; }
+  [[nodiscard]] const DiskParameters& model() const { return model_; }
   [[nodiscard]] const DiskStats& stats() const { return stats_; }
 
   // ---- faults ---------------------------------------------------------------------------------
@@ -132,9 +132,9 @@ class DiskImage {
     std::deque<ByteRange> newest;             // the byte ranges of the most recently synced writes
   };
   using InodeRef = std::shared_ptr<Inode>;
-  enum class NameKind : uint8_t { kCreate, kRename, kRemove, kDirectory };
-  struct NameChange {
-    NameKind kind;
+  enum class DirectoryOpKind : uint8_t { kCreate, kRename, kRemove, kDirectory };
+  struct DirectoryOp {
+    DirectoryOpKind kind;
     std::string source;
     std::string target;  // of a rename
     InodeRef inode;
@@ -157,16 +157,16 @@ class DiskImage {
   std::string damage(const std::string& part, size_t bytes);
   [[nodiscard]] bool may_damage(const Inode& inode, ByteRange span) const;
   static void put(std::string& content, const UnsyncedChange& change);
-  static void apply(Tree& tree, const NameChange& change);
-  void rename_change(NameChange change);
+  static void apply(Tree& tree, const DirectoryOp& change);
+  void rename_change(DirectoryOp change);
 
   World& world_;
   Prng prng_;
-  DiskModel model_;
+  DiskParameters model_;
   DiskStats stats_;
   Tree now_;
   Tree durable_;
-  std::vector<NameChange> names_unsynced_;
+  std::vector<DirectoryOp> names_unsynced_;
   uint64_t writes_begun_ = 0;
   uint64_t bytes_ = 0;
   uint64_t freeze_after_ = 0;

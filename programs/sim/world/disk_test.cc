@@ -144,7 +144,7 @@ TEST_F(disk, a_later_sync_does_not_make_the_writes_of_a_failed_sync_durable) {
     auto file = make("a");
     ASSERT_TRUE(files.sync_directory("").ok());
     ASSERT_TRUE(file->write_now(0, "xy").ok());
-    DiskModel failing;
+    DiskParameters failing;
     failing.sync_fails_ppm = 1'000'000;
     image.set_model(failing);
     EXPECT_FALSE(file->sync_now().ok());
@@ -157,7 +157,7 @@ TEST_F(disk, a_later_sync_does_not_make_the_writes_of_a_failed_sync_durable) {
 }
 
 TEST_F(disk, a_full_disk_refuses_appends_but_accepts_overwrites) {
-  DiskModel small;
+  DiskParameters small;
   small.capacity_bytes = 10;
   image.set_model(small);
   auto file = make("a");

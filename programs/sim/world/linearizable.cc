@@ -17,14 +17,14 @@ namespace {
 constexpr size_t kSlots = 256;
 using Slots = std::bitset<kSlots>;
 
-struct Linearization {
+struct PartialLinearization {
   int64_t state = kAbsent;
   Slots done;
-  bool operator==(const Linearization&) const = default;
+  bool operator==(const PartialLinearization&) const = default;
 };
 
 struct LinearizationHash {
-  size_t operator()(const Linearization& c) const {
+  size_t operator()(const PartialLinearization& c) const {
     return mix64(static_cast<uint64_t>(c.state) ^ std::hash<Slots>{}(c.done));
   }
 };
@@ -36,7 +36,7 @@ struct LinearizationHash {
 class LinearizationSet {
  public:
   // Adds a possible linearization. Returns false if the set already has it, or makes it redundant.
-  bool insert(const Linearization& c, const Slots& unknown) {
+  bool insert(const PartialLinearization& c, const Slots& unknown) {
     std::vector<Slots>& used = groups_[{c.state, c.done & ~unknown}];
     const Slots mine = c.done & unknown;
     for (const Slots& other : used) {
@@ -49,8 +49,8 @@ class LinearizationSet {
     used.push_back(mine);
     return true;
   }
-  [[nodiscard]] std::vector<Linearization> all() const {
-    std::vector<Linearization> out;
+  [[nodiscard]] std::vector<PartialLinearization> all() const {
+    std::vector<PartialLinearization> out;
     out.reserve(size_);
     for (const auto& [group, used] : groups_) {
       for (const Slots& mine : used) {
@@ -62,13 +62,13 @@ class LinearizationSet {
   [[nodiscard]] size_t size() const { return size_; }
 
  private:
-  std::unordered_map<Linearization, std::vector<Slots>, LinearizationHash> groups_;
+  std::unordered_map<PartialLinearization, std::vector<Slots>, LinearizationHash> groups_;
   size_t size_ = 0;
 };
 
 // Applies the operation to a key whose value is `state`, and returns the new value. Returns nullopt
 // if the operation's recorded response is impossible for `state`.
-std::optional<int64_t> effect(const Operation& op, int64_t state) {
+std::optional<int64_t> effect(const HistoryOperation& op, int64_t state) {
   switch (op.kind) {
     case OpKind::kRead:
       return op.unknown || op.result == state ? std::optional(state) : std::nullopt;
@@ -95,17 +95,17 @@ std::optional<int64_t> effect(const Operation& op, int64_t state) {
 
 class LinearizationSearch {
  public:
-  LinearizationSearch(const std::vector<Operation>& history, const CheckLimits& limits)
+  LinearizationSearch(const std::vector<HistoryOperation>& history, const SearchLimits& limits)
       : history_(history), limits_(limits) {}
 
-  Verdict run();
+  LinearizabilityResult run();
 
  private:
-  struct TimePoint {
+  struct CallOrReturn {
     Instant when;
     bool is_return;
     uint32_t op;
-    bool operator<(const TimePoint& other) const {
+    bool operator<(const CallOrReturn& other) const {
       if (when != other.when) {
         return when < other.when;
       }
@@ -119,14 +119,14 @@ class LinearizationSearch {
 
   [[nodiscard]] bool start(uint32_t op);
   [[nodiscard]] bool finish(uint32_t op);
-  [[nodiscard]] bool extend(const Linearization& from, size_t slot, LinearizationSet& out);
+  [[nodiscard]] bool extend(const PartialLinearization& from, size_t slot, LinearizationSet& out);
   [[nodiscard]] bool has_twin_before(size_t slot, const Slots& open) const;
-  bool absorb(Linearization& c) const;
+  bool absorb(PartialLinearization& c) const;
   [[nodiscard]] std::string explanation(uint32_t op) const;
 
-  const std::vector<Operation>& history_;
-  const CheckLimits& limits_;
-  std::vector<Linearization> configurations_ = {Linearization{}};
+  const std::vector<HistoryOperation>& history_;
+  const SearchLimits& limits_;
+  std::vector<PartialLinearization> configurations_ = {PartialLinearization{}};
   std::vector<uint32_t> op_of_slot_ = std::vector<uint32_t>(kSlots);
   std::vector<size_t> slot_of_op_;
   Slots under_way_;
@@ -134,8 +134,8 @@ class LinearizationSearch {
   size_t configurations_max_ = 1;
 };
 
-Verdict LinearizationSearch::run() {
-  std::vector<TimePoint> points;
+LinearizabilityResult LinearizationSearch::run() {
+  std::vector<CallOrReturn> points;
   slot_of_op_.resize(history_.size());
   for (uint32_t i = 0; i < history_.size(); ++i) {
     // A read that got no response says nothing about the value.
@@ -148,16 +148,16 @@ Verdict LinearizationSearch::run() {
     }
   }
   std::sort(points.begin(), points.end());
-  Verdict verdict;
-  for (const TimePoint& point : points) {
+  LinearizabilityResult verdict;
+  for (const CallOrReturn& point : points) {
     const bool within = point.is_return ? finish(point.op) : start(point.op);
     if (!within) {
-      verdict.kind = Verdict::Kind::kUndecided;
+      verdict.kind = LinearizabilityResult::Kind::kUndecided;
       verdict.explanation = "too many possible linearizations at " + show(history_[point.op]);
       break;
     }
     if (configurations_.empty()) {
-      verdict.kind = Verdict::Kind::kViolated;
+      verdict.kind = LinearizabilityResult::Kind::kViolated;
       verdict.explanation = explanation(point.op);
       break;
     }
@@ -179,7 +179,7 @@ bool LinearizationSearch::start(uint32_t op) {
   op_of_slot_[slot] = op;
   slot_of_op_[op] = slot;
   if (!history_[op].unknown) {
-    for (Linearization& c : configurations_) {
+    for (PartialLinearization& c : configurations_) {
       absorb(c);
     }
   }
@@ -189,7 +189,7 @@ bool LinearizationSearch::start(uint32_t op) {
 bool LinearizationSearch::finish(uint32_t op) {
   const size_t slot = slot_of_op_[op];
   LinearizationSet next;
-  for (const Linearization& c : configurations_) {
+  for (const PartialLinearization& c : configurations_) {
     if (c.done[slot]) {
       next.insert(c, unknown_);
     } else if (!extend(c, slot, next)) {
@@ -197,7 +197,7 @@ bool LinearizationSearch::finish(uint32_t op) {
     }
   }
   configurations_ = next.all();
-  for (Linearization& c : configurations_) {
+  for (PartialLinearization& c : configurations_) {
     c.done.reset(slot);
   }
   under_way_.reset(slot);
@@ -209,12 +209,13 @@ bool LinearizationSearch::finish(uint32_t op) {
 // to `out` every configuration that can be reached from `from` by applying pending operations,
 // ending with the operation in `slot`. The search is breadth-first. Returns false if the number of
 // configurations exceeds limits_.configurations_max.
-bool LinearizationSearch::extend(const Linearization& from, size_t slot, LinearizationSet& out) {
+bool LinearizationSearch::extend(const PartialLinearization& from, size_t slot,
+                                 LinearizationSet& out) {
   // Pruning: applying a write with an unknown outcome is pointless if it is overwritten before
   // anything reads it. So the search never lets an unconditional write follow such an unread write.
   // `seen[1]` holds the configurations that end with an unread write, and `seen[0]` all others.
   struct SearchStep {
-    Linearization past;
+    PartialLinearization past;
     bool unseen_write;
   };
   LinearizationSet seen[2];
@@ -228,7 +229,7 @@ bool LinearizationSearch::extend(const Linearization& from, size_t slot, Lineari
     work.pop_front();
     const Slots open = under_way_ & ~step.past.done;
     for (size_t i = open._Find_first(); i < kSlots; i = open._Find_next(i)) {
-      const Operation& op = history_[op_of_slot_[i]];
+      const HistoryOperation& op = history_[op_of_slot_[i]];
       if (step.unseen_write &&
           (op.kind == OpKind::kWrite || (op.unknown && op.kind == OpKind::kDelete))) {
         continue;
@@ -239,7 +240,7 @@ bool LinearizationSearch::extend(const Linearization& from, size_t slot, Lineari
       if (!state || (*state == step.past.state && i != slot) || has_twin_before(i, open)) {
         continue;
       }
-      Linearization after{*state, step.past.done};
+      PartialLinearization after{*state, step.past.done};
       after.done.set(i);
       const bool absorbed = absorb(after);
       const bool unseen_write = op.unknown && !absorbed;
@@ -259,9 +260,9 @@ bool LinearizationSearch::has_twin_before(size_t slot, const Slots& open) const 
   if (!unknown_[slot]) {
     return false;
   }
-  const Operation& mine = history_[op_of_slot_[slot]];
+  const HistoryOperation& mine = history_[op_of_slot_[slot]];
   for (size_t i = open._Find_first(); i < slot; i = open._Find_next(i)) {
-    const Operation& other = history_[op_of_slot_[i]];
+    const HistoryOperation& other = history_[op_of_slot_[i]];
     if (unknown_[i] && other.kind == mine.kind && other.argument == mine.argument &&
         other.expected == mine.expected) {
       return true;
@@ -272,7 +273,7 @@ bool LinearizationSearch::has_twin_before(size_t slot, const Slots& open) const 
 
 // Linearizes every pending operation that leaves the value unchanged and is consistent with it,
 // such as a read that returned this value. Returns true if there was such an operation.
-bool LinearizationSearch::absorb(Linearization& c) const {
+bool LinearizationSearch::absorb(PartialLinearization& c) const {
   bool absorbed = false;
   const Slots open = under_way_ & ~c.done & ~unknown_;
   for (size_t i = open._Find_first(); i < kSlots; i = open._Find_next(i)) {
@@ -285,7 +286,7 @@ bool LinearizationSearch::absorb(Linearization& c) const {
 }
 
 std::string LinearizationSearch::explanation(uint32_t op) const {
-  const Operation& culprit = history_[op];
+  const HistoryOperation& culprit = history_[op];
   std::string text = "no linearization explains " + show(culprit) + "\n  beside:";
   std::vector<uint32_t> near;
   for (uint32_t i = 0; i < history_.size(); ++i) {
@@ -306,11 +307,12 @@ std::string show_value(int64_t value) { return value == kAbsent ? "none" : std::
 
 }  // namespace
 
-Verdict check_linearizable(const std::vector<Operation>& history, const CheckLimits& limits) {
+LinearizabilityResult check_linearizable(const std::vector<HistoryOperation>& history,
+                                         const SearchLimits& limits) {
   return LinearizationSearch(history, limits).run();
 }
 
-std::string show(const Operation& op) {
+std::string show(const HistoryOperation& op) {
   std::string text = "c" + std::to_string(op.client) + " [" + show(op.start - Instant()) + ".." +
                      (op.unknown ? "?" : show(op.end - Instant())) + "] ";
   std::string outcome = "no";

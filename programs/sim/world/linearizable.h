@@ -43,7 +43,7 @@ enum class OpKind : uint8_t {
   kAdd,     // adds `argument`; `result` is the sum (an absent key counts as zero)
 };
 
-struct Operation {
+struct HistoryOperation {
   OpKind kind = OpKind::kRead;
   int64_t argument = 0;
   int64_t expected = 0;
@@ -55,7 +55,7 @@ struct Operation {
   Instant end;  // ignored if unknown
 };
 
-struct Verdict {
+struct LinearizabilityResult {
   enum class Kind : uint8_t { kLinearizable, kViolated, kUndecided };
   Kind kind = Kind::kLinearizable;
   // Describes a violation: the operation that cannot be linearized, and the operations around it.
@@ -63,17 +63,17 @@ struct Verdict {
   size_t configurations_max = 0;
 };
 
-struct CheckLimits {
+struct SearchLimits {
   // The checker gives up (kUndecided) if it has to track more than this many possible
   // linearizations at once.
   size_t configurations_max = 20'000;
 };
 
 // Checks the history of one key, which does not exist at first. The operations may be in any order.
-[[nodiscard]] Verdict check_linearizable(const std::vector<Operation>& history,
-                                         const CheckLimits& limits = {});
+[[nodiscard]] LinearizabilityResult check_linearizable(const std::vector<HistoryOperation>& history,
+                                                       const SearchLimits& limits = {});
 
 // Formats an operation for reports: "c3 [1.2s..1.3s] cas 4 -> 9 : ok".
-[[nodiscard]] std::string show(const Operation& operation);
+[[nodiscard]] std::string show(const HistoryOperation& operation);
 
 }  // namespace quorate::sim

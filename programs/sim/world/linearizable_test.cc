@@ -13,8 +13,8 @@ namespace {
 
 // Parses one operation per line: "START END OPERATION". An END of "?" means an unknown outcome.
 //   read V | write V | delete ok|no | cas E V ok|no | add N SUM      (V may be "none")
-std::vector<Operation> parse(const std::string& text) {
-  std::vector<Operation> history;
+std::vector<HistoryOperation> parse(const std::string& text) {
+  std::vector<HistoryOperation> history;
   std::istringstream lines(text);
   const auto value = [](const std::string& word) {
     return word == "none" || word.empty() ? kAbsent : std::stoll(word);
@@ -23,7 +23,7 @@ std::vector<Operation> parse(const std::string& text) {
     std::istringstream words(line);
     std::string start, end, kind, a, b, c;
     words >> start >> end >> kind >> a >> b >> c;
-    Operation op;
+    HistoryOperation op;
     op.start = Instant() + Duration::seconds(std::stoll(start));
     op.unknown = end == "?";
     op.end = op.unknown ? op.start : Instant() + Duration::seconds(std::stoll(end));
@@ -93,16 +93,16 @@ const HistoryRow kHistoryRows[] = {
 
 TEST(linearizable, known_good_and_bad_histories_are_classified_correctly) {
   for (const HistoryRow& row : kHistoryRows) {
-    const Verdict verdict = check_linearizable(parse(row.history));
-    EXPECT_EQ(verdict.kind == Verdict::Kind::kLinearizable, row.good)
+    const LinearizabilityResult verdict = check_linearizable(parse(row.history));
+    EXPECT_EQ(verdict.kind == LinearizabilityResult::Kind::kLinearizable, row.good)
         << row.name << ": " << verdict.explanation;
   }
 }
 
 // Generates a linearizable history: each operation takes effect at a random time in its interval.
-std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clients) {
+std::vector<HistoryOperation> honest_history(uint64_t seed, size_t operations, int clients) {
   Prng prng(seed);
-  std::vector<Operation> history;
+  std::vector<HistoryOperation> history;
   struct Client {
     int64_t free_at = 0;
   };
@@ -110,7 +110,7 @@ std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clie
   std::vector<std::pair<int64_t, size_t>> order;
   for (size_t i = 0; i < operations; ++i) {
     const size_t who = prng.below(all.size());
-    Operation op;
+    HistoryOperation op;
     op.client = static_cast<uint32_t>(who);
     const int64_t start = all[who].free_at + prng.between(1, 50);
     const int64_t end = start + prng.between(1, 100);
@@ -128,7 +128,7 @@ std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clie
   std::sort(order.begin(), order.end());
   int64_t state = kAbsent;
   for (const auto& [when, i] : order) {
-    Operation& op = history[i];
+    HistoryOperation& op = history[i];
     op.expected =
         prng.bernoulli(1, 2) ? state : 1000 + static_cast<int64_t>(prng.below(operations));
     op.result = state;
@@ -144,19 +144,20 @@ std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clie
 
 TEST(linearizable, thousands_of_correct_operations_on_one_key_are_accepted) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
-    const Verdict verdict = check_linearizable(honest_history(seed, 2000, 5));
-    EXPECT_EQ(verdict.kind, Verdict::Kind::kLinearizable) << seed << " " << verdict.explanation;
+    const LinearizabilityResult verdict = check_linearizable(honest_history(seed, 2000, 5));
+    EXPECT_EQ(verdict.kind, LinearizabilityResult::Kind::kLinearizable)
+        << seed << " " << verdict.explanation;
   }
 }
 
 TEST(linearizable, one_read_that_goes_back_in_time_is_found_among_thousands) {
   int found = 0;
   for (uint64_t seed = 1; seed <= 20; ++seed) {
-    std::vector<Operation> history = honest_history(seed, 1000, 4);
+    std::vector<HistoryOperation> history = honest_history(seed, 1000, 4);
     // Append a stale read, which returns the value of the first write.
-    for (const Operation& op : history) {
+    for (const HistoryOperation& op : history) {
       if (op.kind == OpKind::kWrite && !op.unknown) {
-        Operation stale;
+        HistoryOperation stale;
         stale.result = op.argument;
         stale.start = Instant::from_nanos(10'000'000);
         stale.end = Instant::from_nanos(10'000'001);
@@ -164,13 +165,13 @@ TEST(linearizable, one_read_that_goes_back_in_time_is_found_among_thousands) {
         break;
       }
     }
-    found += check_linearizable(history).kind == Verdict::Kind::kViolated ? 1 : 0;
+    found += check_linearizable(history).kind == LinearizabilityResult::Kind::kViolated ? 1 : 0;
   }
   EXPECT_EQ(found, 20);
 }
 
 TEST(linearizable, the_failure_report_names_the_operation_that_cannot_be_linearized) {
-  const Verdict verdict = check_linearizable(parse("1 2 write 1; 3 4 read none"));
+  const LinearizabilityResult verdict = check_linearizable(parse("1 2 write 1; 3 4 read none"));
   EXPECT_NE(verdict.explanation.find("read : none"), std::string::npos) << verdict.explanation;
 }
 

@@ -333,13 +333,13 @@ void Nemesis::half_told(const FaultRule& rule) {
   if (leader.none()) {
     return;
   }
-  const uint64_t told = prng_.below((cluster_.ids().size() - 1) / 2 + 1);
+  const uint64_t notified_count = prng_.below((cluster_.ids().size() - 1) / 2 + 1);
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, leader);
-  while (others.size() > cluster_.ids().size() - 1 - told) {
+  while (others.size() > cluster_.ids().size() - 1 - notified_count) {
     others.erase(others.begin() + static_cast<std::ptrdiff_t>(prng_.below(others.size())));
   }
-  note("n" + std::to_string(leader.value()) + " can reach only " + std::to_string(told) +
+  note("n" + std::to_string(leader.value()) + " can reach only " + std::to_string(notified_count) +
        " other nodes");
   world_.count("half_told");
   for (const NodeId id : others) {
@@ -383,12 +383,12 @@ void Nemesis::hunt_again(GroupId group, Term seen, Instant until) {
   world_.after(Duration::millis(1), [this, group, term, until] { hunt_again(group, term, until); });
 }
 
-// After `delay`, cuts the node's outgoing links to all but `told` random nodes. After a further
-// `length`, the node briefly loses power, and the links are restored.
-void Nemesis::silence(NodeId id, uint64_t told, Duration delay, Duration length) {
+// After `delay`, cuts the node's outgoing links to all but `notified_count` random nodes. After a
+// further `length`, the node briefly loses power, and the links are restored.
+void Nemesis::silence(NodeId id, uint64_t notified_count, Duration delay, Duration length) {
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, id);
-  for (uint64_t i = 0; i < told; ++i) {
+  for (uint64_t i = 0; i < notified_count; ++i) {
     others.erase(others.begin() + static_cast<std::ptrdiff_t>(prng_.below(others.size())));
   }
   world_.after(delay, [this, id, others] {
@@ -438,7 +438,7 @@ void Nemesis::flicker_again(NodeId victim, Instant until) {
 
 // For a while, the network loses, duplicates, reorders and delays many frames, all at once.
 void Nemesis::storm(const FaultRule& rule) {
-  LinkModel model = cluster_.plan().link;
+  LinkParameters model = cluster_.plan().link;
   model.loss_ppm = static_cast<uint32_t>(prng_.below(200'000));
   model.duplicate_ppm = static_cast<uint32_t>(prng_.below(200'000));
   model.reorder_ppm = static_cast<uint32_t>(prng_.below(300'000));
@@ -458,7 +458,7 @@ void Nemesis::storm(const FaultRule& rule) {
 
 void Nemesis::slow_disk(const FaultRule& rule) {
   const NodeId id = any_node();
-  DiskModel model = cluster_.plan().disk;
+  DiskParameters model = cluster_.plan().disk;
   const int64_t factor = prng_.between(10, 400);
   model.write_max = model.write_max * factor;
   model.sync_max = model.sync_max * factor;
@@ -471,7 +471,7 @@ void Nemesis::slow_disk(const FaultRule& rule) {
 
 void Nemesis::full_disk(const FaultRule& rule) {
   const NodeId id = any_node();
-  DiskModel model = cluster_.plan().disk;
+  DiskParameters model = cluster_.plan().disk;
   model.capacity_bytes = cluster_.disk(id).bytes() + prng_.below(64 * 1024);
   cluster_.disk(id).set_model(model);
   note("n" + std::to_string(id.value()) + " disk is nearly full");
@@ -484,7 +484,7 @@ void Nemesis::full_disk(const FaultRule& rule) {
 // Either every open fails, or only some do, as when clients compete for the last descriptors.
 void Nemesis::no_descriptors(const FaultRule& rule) {
   const NodeId id = any_node();
-  DiskModel model = cluster_.plan().disk;
+  DiskParameters model = cluster_.plan().disk;
   model.out_of_descriptors_ppm = prng_.bernoulli(1, 2) ? 1'000'000 : 300'000;
   cluster_.disk(id).set_model(model);
   note("n" + std::to_string(id.value()) + " runs out of file descriptors");
@@ -493,7 +493,7 @@ void Nemesis::no_descriptors(const FaultRule& rule) {
 
 void Nemesis::failing_disk(const FaultRule& rule) {
   const NodeId id = any_node();
-  DiskModel model = cluster_.plan().disk;
+  DiskParameters model = cluster_.plan().disk;
   model.write_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
   model.sync_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
   model.read_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));

@@ -72,7 +72,7 @@ class Nemesis {
   void half_told(const FaultRule& rule);
   void hunt(const FaultRule& rule);
   void hunt_again(GroupId group, Term seen, Instant until);
-  void silence(NodeId id, uint64_t told, Duration delay, Duration length);
+  void silence(NodeId id, uint64_t notified_count, Duration delay, Duration length);
   void flicker(const FaultRule& rule);
   void flicker_again(NodeId victim, Instant until);
   void transfer(const FaultRule& rule);

@@ -171,8 +171,8 @@ size_t Net::queued_bytes(NodeId peer) const {
   return it->second.queued_bytes;
 }
 
-void Net::transmit(NodeId peer, Link& link, Link::Channel& channel, std::string frame) {
-  const LinkModel& model = network_.model_;
+void Net::transmit(NodeId peer, Link& link, Link::SendQueue& channel, std::string frame) {
+  const LinkParameters& model = network_.model_;
   Prng& prng = network_.prng_;
   const size_t size = frame.size();
   channel.free_at =

@@ -27,7 +27,7 @@
 
 namespace quorate::sim {
 
-struct LinkModel {
+struct LinkParameters {
   Duration delay_min = Duration::micros(50);
   Duration delay_max = Duration::micros(400);
   // A few frames (`rare_ppm` per million) take up to this long, as after a TCP retransmission.
@@ -52,7 +52,7 @@ class Network {
  public:
   explicit Network(World& world) : world_(world), prng_(world.fork_prng()) {}
 
-  void set_model(const LinkModel& model) { model_ = model; }
+  void set_model(const LinkParameters& model) { model_ = model; }
   // Sets the round-trip time between each pair of nodes. Half of it is added to the delay of each
   // frame.
   using RoundTrip = UniqueFunction<Duration(NodeId from, NodeId to)>;
@@ -60,7 +60,7 @@ class Network {
   // Called for each frame that a process sends, even if the network then loses the frame.
   using Tap = UniqueFunction<void(NodeId from, NodeId to, std::string_view frame)>;
   void set_tap(Tap tap) { tap_ = std::move(tap); }
-  [[nodiscard]] const LinkModel& model() const { return model_; }
+  [[nodiscard]] const LinkParameters& model() const { return model_; }
   // Silently drops all further frames from `from` to `to`. The opposite direction is unaffected.
   void cut(NodeId from, NodeId to);
   void heal(NodeId from, NodeId to) { cuts_.erase({from, to}); }
@@ -80,7 +80,7 @@ class Network {
 
   World& world_;
   Prng prng_;
-  LinkModel model_;
+  LinkParameters model_;
   std::set<std::pair<NodeId, NodeId>> cuts_;
   std::map<std::string, Net*> listening_;
   Tap tap_;
@@ -115,12 +115,12 @@ class Net : public env::Net {
     IncarnationId target{};  // the peer's process when the link was made
     size_t queued_bytes = 0;
     // Urgent frames have their own queue, so that they can overtake the others.
-    struct Channel {
+    struct SendQueue {
       Instant free_at;  // when the last byte queued so far will have left
       Instant last_arrival;
     };
-    Channel in_turn;
-    Channel first;
+    SendQueue in_turn;
+    SendQueue first;
   };
 
   void try_connect(NodeId peer, uint64_t epoch);
@@ -128,7 +128,7 @@ class Net : public env::Net {
   void stall(NodeId peer, Link& link);
   void go_down(NodeId peer);
   bool send(NodeId peer, std::string frame, bool first);
-  void transmit(NodeId peer, Link& link, Link::Channel& channel, std::string frame);
+  void transmit(NodeId peer, Link& link, Link::SendQueue& channel, std::string frame);
   void deliver(NodeId peer, const Link& link, Instant when, std::string frame);
   void arrive(NodeId from, const std::string& frame);
   [[nodiscard]] bool is_outlived(NodeId peer, IncarnationId life) const;

@@ -35,7 +35,7 @@ void ClusterOperator::join() {
   note("n" + std::to_string(id.value()) + " starts to join");
   world_.count("node_joins");
   cluster_.start(id);
-  begin(Kind::kJoin, id);
+  begin(MembershipAction::kJoin, id);
 }
 
 void ClusterOperator::leave() {
@@ -43,7 +43,7 @@ void ClusterOperator::leave() {
   if (!id.none()) {
     note("n" + std::to_string(id.value()) + " starts to leave");
     world_.count("node_leaves");
-    begin(Kind::kLeave, id);
+    begin(MembershipAction::kLeave, id);
   }
 }
 
@@ -54,7 +54,7 @@ void ClusterOperator::rest(Duration length) {
   }
   note("n" + std::to_string(id.value()) + " is drained");
   world_.count("node_drained");
-  begin(Kind::kDrain, id);
+  begin(MembershipAction::kDrain, id);
   resting_.push_back(id);
   world_.after(length, [this, id] { std::erase(resting_, id); });
 }
@@ -75,7 +75,7 @@ void ClusterOperator::replace() {
   cluster_.end(lost, Cluster::CrashKind::kPowerCut);
   cluster_.retire(lost);
   cluster_.start(id);
-  begin(Kind::kJoin, id, lost);
+  begin(MembershipAction::kJoin, id, lost);
 }
 
 // Destroys a machine permanently without notifying the cluster, which must then evict the node by
@@ -119,7 +119,7 @@ void ClusterOperator::stop() {
   resting_.clear();
 }
 
-void ClusterOperator::begin(Kind kind, NodeId node, NodeId replaces) {
+void ClusterOperator::begin(MembershipAction kind, NodeId node, NodeId replaces) {
   errands_.push_back({kind, node, replaces});
   say(errands_.back());
 }
@@ -142,10 +142,12 @@ void ClusterOperator::work() {
 bool ClusterOperator::done(const MembershipTask& task, const meta::ClusterMap& map) {
   const meta::Node* const node = map.node(task.node);
   switch (task.kind) {
-    case Kind::kJoin: return node != nullptr;
-    case Kind::kLeave: return node == nullptr || node->leaving;
-    case Kind::kDrain: return node == nullptr || node->state != meta::NodeState::kActive;
-    case Kind::kResume: return node == nullptr || node->state == meta::NodeState::kActive;
+    case MembershipAction::kJoin: return node != nullptr;
+    case MembershipAction::kLeave: return node == nullptr || node->leaving;
+    case MembershipAction::kDrain:
+      return node == nullptr || node->state != meta::NodeState::kActive;
+    case MembershipAction::kResume:
+      return node == nullptr || node->state == meta::NodeState::kActive;
   }
   return true;
 }
@@ -153,7 +155,7 @@ bool ClusterOperator::done(const MembershipTask& task, const meta::ClusterMap& m
 void ClusterOperator::say(const MembershipTask& task) {
   std::vector<NodeId> entry_nodes;
   for (const NodeId id : cluster_.ids()) {
-    const node::Placement* const placement = cluster_.placement(id);
+    const node::PlacementDriver* const placement = cluster_.placement(id);
     if (placement != nullptr && placement->map() != nullptr) {
       entry_nodes.push_back(id);
     }
@@ -165,7 +167,7 @@ void ClusterOperator::say(const MembershipTask& task) {
   world_.after(cluster_.life(entry_node), Duration(), [this, entry_node, task] {
     meta::Command command;
     switch (task.kind) {
-      case Kind::kJoin: {
+      case MembershipAction::kJoin: {
         meta::AddNode add;
         add.node.id = task.node;
         add.node.addresses.raft = Network::address_of(task.node);
@@ -173,9 +175,9 @@ void ClusterOperator::say(const MembershipTask& task) {
         command = add;
         break;
       }
-      case Kind::kLeave: command = meta::DrainNode{task.node, true}; break;
-      case Kind::kDrain: command = meta::DrainNode{task.node, false}; break;
-      case Kind::kResume: command = meta::ResumeNode{task.node}; break;
+      case MembershipAction::kLeave: command = meta::DrainNode{task.node, true}; break;
+      case MembershipAction::kDrain: command = meta::DrainNode{task.node, false}; break;
+      case MembershipAction::kResume: command = meta::ResumeNode{task.node}; break;
     }
     cluster_.placement(entry_node)->propose(command, [this, task](const meta::Answer& answer) {
       answered(task, answer.status());
@@ -193,7 +195,7 @@ void ClusterOperator::answered(const MembershipTask& task, const Status& status)
     return open.kind == task.kind && open.node == task.node;
   });
   const meta::ClusterMap* const map = newest_map();
-  if (!status.ok() && dropped > 0 && task.kind == Kind::kJoin && map != nullptr &&
+  if (!status.ok() && dropped > 0 && task.kind == MembershipAction::kJoin && map != nullptr &&
       map->node(task.node) == nullptr) {
     note("n" + std::to_string(task.node.value()) + " may not join: " + status.to_string());
     world_.count("join_refused");
@@ -209,9 +211,10 @@ void ClusterOperator::resume_rested(const meta::ClusterMap& map) {
     const bool rests = std::find(resting_.begin(), resting_.end(), node.id) != resting_.end();
     if (node.state == meta::NodeState::kDraining && !node.leaving && !node.evicted && !rests) {
       std::erase_if(errands_, [&](const MembershipTask& open) {
-        return open.node == node.id && (open.kind == Kind::kDrain || open.kind == Kind::kResume);
+        return open.node == node.id &&
+               (open.kind == MembershipAction::kDrain || open.kind == MembershipAction::kResume);
       });
-      errands_.push_back({Kind::kResume, node.id, {}});
+      errands_.push_back({MembershipAction::kResume, node.id, {}});
     }
   }
 }
@@ -234,7 +237,7 @@ void ClusterOperator::switch_off_removed(const meta::ClusterMap& map) {
 const meta::ClusterMap* ClusterOperator::newest_map() {
   const meta::ClusterMap* newest = nullptr;
   for (const NodeId id : cluster_.ids()) {
-    const node::Placement* const placement = cluster_.placement(id);
+    const node::PlacementDriver* const placement = cluster_.placement(id);
     const meta::ClusterMap* const map = placement == nullptr ? nullptr : placement->map();
     if (map != nullptr && (newest == nullptr || map->generation > newest->generation)) {
       newest = map;

@@ -47,9 +47,9 @@ class ClusterOperator {
   void stop();
 
  private:
-  enum class Kind : uint8_t { kJoin, kLeave, kDrain, kResume };
+  enum class MembershipAction : uint8_t { kJoin, kLeave, kDrain, kResume };
   struct MembershipTask {
-    Kind kind = Kind::kJoin;
+    MembershipAction kind = MembershipAction::kJoin;
     NodeId node;
     NodeId replaces;
   };
@@ -58,7 +58,7 @@ class ClusterOperator {
   [[nodiscard]] bool done(const MembershipTask& task, const meta::ClusterMap& map);
   void say(const MembershipTask& task);
   void answered(const MembershipTask& task, const Status& status);
-  void begin(Kind kind, NodeId node, NodeId replaces = {});
+  void begin(MembershipAction kind, NodeId node, NodeId replaces = {});
   void resume_rested(const meta::ClusterMap& map);
   void switch_off_removed(const meta::ClusterMap& map);
   [[nodiscard]] const meta::ClusterMap* newest_map();

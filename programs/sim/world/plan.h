@@ -34,7 +34,7 @@ struct SimulationPlan {
   // The cluster.
   uint64_t nodes = 3;
   uint64_t spares = 0;     // machines that membership changes may bring in
-  uint64_t placement = 0;  // 1: node::Placement assigns the replicas, as in production
+  uint64_t placement = 0;  // 1: node::PlacementDriver assigns the replicas, as in production
   uint64_t groups = 2;
   uint64_t replication = 0;  // replicas per group; zero: all nodes
   uint64_t zones = 0;        // the initial nodes are split evenly among the zones; zero: none
@@ -74,11 +74,11 @@ struct SimulationPlan {
   Duration duration = Duration::seconds(20);
   Duration heal = Duration::seconds(40);  // how long recovery may take after the last fault
   // The network, the disks and the clocks.
-  LinkModel link;
+  LinkParameters link;
   // The round-trip times between pairs of zones, in the order 1-2, 1-3, ..., 2-3, ... If the list
   // is empty, zones add no latency.
   std::vector<Duration> distances;
-  DiskModel disk;
+  DiskParameters disk;
   int64_t drift_ppm = 100;  // each clock drifts by up to this many parts per million
   std::vector<FaultRule> faults;
   // The names of rare events (World::count()) that must each occur at least once in `reach_seeds`

@@ -20,13 +20,13 @@ Duration Workload::pause() {
   return Duration::nanos(prng_.between(0, 2 * cluster_.plan().think.nanos()));
 }
 
-state::LocalRead Workload::newest(GroupId group, state::ServiceId service) {
-  state::LocalRead newest;
+state::LocalReadView Workload::newest(GroupId group, state::ServiceId service) {
+  state::LocalReadView newest;
   for (const NodeId id : cluster_.ids()) {
     if (!cluster_.running(id)) {
       continue;
     }
-    const state::LocalRead here = cluster_.node(id)->read_here(
+    const state::LocalReadView here = cluster_.node(id)->read_here(
         group, service, {.consistency = state::Consistency::kEventual, .bound = {}});
     if (here.machine != nullptr && here.origin.index >= newest.origin.index) {
       newest = here;

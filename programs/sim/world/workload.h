@@ -48,7 +48,7 @@ class Workload {
   }
   // Returns the service's state machine on the replica with the highest applied index. `machine` is
   // null if no running node has a replica of the group.
-  [[nodiscard]] state::LocalRead newest(GroupId group, state::ServiceId service);
+  [[nodiscard]] state::LocalReadView newest(GroupId group, state::ServiceId service);
 
   Cluster& cluster_;
   World& world_;

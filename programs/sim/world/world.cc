@@ -37,7 +37,7 @@ bool World::step() {
     return false;
   }
   std::pop_heap(heap_.begin(), heap_.end());
-  const Position position = heap_.back();
+  const EventQueueKey position = heap_.back();
   heap_.pop_back();
   Event event = std::move(slots_[position.slot]);
   free_slots_.push_back(position.slot);
@@ -136,29 +136,29 @@ constexpr __int128 kMillion = 1'000'000;
 
 }  // namespace
 
-void ClockModel::boot(Prng& prng) {
+void DriftingClock::boot(Prng& prng) {
   base_world_ = world_.now();
   base_local_ = Instant::from_nanos(prng.between(1'000'000'000, 1'000'000'000'000'000));
 }
 
-void ClockModel::set_drift(int64_t parts_per_million) {
+void DriftingClock::set_drift(int64_t parts_per_million) {
   ASSERT(parts_per_million > -500'000 && parts_per_million < 500'000);
   base_local_ = local();
   base_world_ = world_.now();
   drift_ = parts_per_million;
 }
 
-Instant ClockModel::local() const {
+Instant DriftingClock::local() const {
   const __int128 elapsed = (world_.now() - base_world_).nanos();
   return base_local_ +
          Duration::nanos(static_cast<int64_t>(elapsed * (kMillion + drift_) / kMillion));
 }
 
-Stamp ClockModel::wall() const {
+Stamp DriftingClock::wall() const {
   return Stamp::from_micros(kWallMicrosAtStart) + (world_.now() - Instant()) + wall_offset_;
 }
 
-Instant ClockModel::world_time_of(Instant when) const {
+Instant DriftingClock::world_time_of(Instant when) const {
   const int64_t wait = (when - local()).nanos();
   if (wait <= 0) {
     return world_.now();

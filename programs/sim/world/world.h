@@ -96,12 +96,12 @@ class World {
     IncarnationId life;
     Action action;
   };
-  struct Position {
+  struct EventQueueKey {
     Instant when;
     uint64_t number;
     uint32_t slot;
     // The order is reversed, because the standard heap has its largest element first.
-    bool operator<(const Position& other) const {
+    bool operator<(const EventQueueKey& other) const {
       if (when != other.when) {
         return when > other.when;
       }
@@ -122,7 +122,7 @@ class World {
   uint64_t hash_;
   bool stopped_ = false;
   Prng prng_;
-  std::vector<Position> heap_;
+  std::vector<EventQueueKey> heap_;
   std::vector<Event> slots_;
   std::vector<uint32_t> free_slots_;
   std::vector<Incarnation> lives_;
@@ -133,7 +133,7 @@ class World {
 
 // The virtual clock and timer of one process.
 //
-// ClockModel simulates the clocks of a machine. The monotonic clock runs a little fast or slow;
+// DriftingClock simulates the clocks of a machine. The monotonic clock runs a little fast or slow;
 // this drift is given in parts per million and may change over time. The wall clock can jump. A
 // node uses these clocks through Clock and Timer. Timer deadlines refer to the node's own monotonic
 // clock.
@@ -143,9 +143,9 @@ class World {
 
 inline constexpr Duration kTurnDelayMax = Duration::micros(40);
 
-class ClockModel {
+class DriftingClock {
  public:
-  explicit ClockModel(World& world) : world_(world) {}
+  explicit DriftingClock(World& world) : world_(world) {}
 
   // Simulates a reboot: the monotonic clock restarts at a random value.
   void boot(Prng& prng);
@@ -170,17 +170,17 @@ class ClockModel {
 
 class Clock : public env::Clock {
  public:
-  explicit Clock(const ClockModel& model) : model_(model) {}
+  explicit Clock(const DriftingClock& model) : model_(model) {}
   [[nodiscard]] Instant now() const override { return model_.local(); }
   [[nodiscard]] Stamp wall() const override { return model_.wall(); }
 
  private:
-  const ClockModel& model_;
+  const DriftingClock& model_;
 };
 
 class Timer : public env::Timer {
  public:
-  Timer(World& world, const ClockModel& clock, IncarnationId life)
+  Timer(World& world, const DriftingClock& clock, IncarnationId life)
       : world_(world), clock_(clock), life_(life), prng_(world.fork_prng()) {}
 
   env::TimerId start(Instant when, Callback callback) override;
@@ -199,7 +199,7 @@ class Timer : public env::Timer {
   void turn();
 
   World& world_;
-  const ClockModel& clock_;
+  const DriftingClock& clock_;
   IncarnationId life_;
   Prng prng_;
   uint64_t next_id_ = 1;

@@ -50,7 +50,7 @@ TEST(world, the_events_of_a_paused_process_run_in_order_when_it_resumes) {
 
 TEST(clock, runs_fast_or_slow_by_its_drift_and_never_back) {
   World world(1);
-  ClockModel model(world);
+  DriftingClock model(world);
   model.set_drift(-40'000);
   Instant before = model.local();
   const Instant start = before;
@@ -66,7 +66,7 @@ TEST(clock, runs_fast_or_slow_by_its_drift_and_never_back) {
 
 TEST(clock, a_jump_moves_the_wall_clock_but_not_the_monotonic_clock) {
   World world(1);
-  ClockModel model(world);
+  DriftingClock model(world);
   const Stamp wall = model.wall();
   const Instant local = model.local();
   model.jump(Duration::seconds(-3600));
@@ -77,7 +77,7 @@ TEST(clock, a_jump_moves_the_wall_clock_but_not_the_monotonic_clock) {
 TEST(timer, fires_at_or_after_its_time_by_the_local_clock_whatever_the_drift) {
   for (const int64_t drift : {-40'000, -1, 0, 3, 40'000}) {
     World world(7);
-    ClockModel model(world);
+    DriftingClock model(world);
     model.set_drift(drift);
     Timer timer(world, model, world.begin_life());
     const Instant due = model.local() + Duration::millis(150);
@@ -92,7 +92,7 @@ TEST(timer, fires_at_or_after_its_time_by_the_local_clock_whatever_the_drift) {
 
 TEST(timer, a_cancelled_timer_does_not_fire) {
   World world(1);
-  ClockModel model(world);
+  DriftingClock model(world);
   Timer timer(world, model, world.begin_life());
   const env::TimerId id = timer.start(model.local(), [] { FAIL(); });
   timer.cancel(id);
@@ -101,7 +101,7 @@ TEST(timer, a_cancelled_timer_does_not_fire) {
 
 TEST(timer, a_callback_deferred_by_a_deferred_callback_runs_in_the_next_loop_iteration) {
   World world(1);
-  ClockModel model(world);
+  DriftingClock model(world);
   Timer timer(world, model, world.begin_life());
   std::string order;
   timer.defer([&] {
@@ -224,7 +224,7 @@ TEST(net, a_half_open_link_is_reset_and_reconnected) {
 
 TEST(net, frames_from_an_old_process_are_dropped_once_its_successor_is_connected) {
   Pair pair(3);
-  LinkModel slow = pair.network.model();
+  LinkParameters slow = pair.network.model();
   slow.delay_min = slow.delay_max = Duration::millis(500);
   pair.network.set_model(slow);
   EXPECT_TRUE(pair.b->send(NodeId(1), "late"));
@@ -280,7 +280,7 @@ TEST(net, a_node_in_reconnect_backoff_can_respond_at_once_on_an_incoming_link) {
 
 TEST(net, a_full_send_queue_refuses_frames) {
   Pair pair(3);
-  LinkModel model;
+  LinkParameters model;
   model.bytes_per_second = 1000;
   model.queue_bytes_max = 100;
   pair.network.set_model(model);
@@ -294,7 +294,7 @@ TEST(net, a_full_send_queue_refuses_frames) {
 TEST(net, frames_may_be_lost_doubled_and_reordered_and_equal_seeds_give_equal_runs) {
   const auto run = [](uint64_t seed) {
     Pair pair(seed);
-    LinkModel model;
+    LinkParameters model;
     model.loss_ppm = model.duplicate_ppm = model.reorder_ppm = 200'000;
     pair.network.set_model(model);
     for (int i = 0; i < 200; ++i) {

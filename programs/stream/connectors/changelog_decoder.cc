@@ -14,9 +14,10 @@ namespace quorate::stream {
 namespace {
 
 // Returns the raw JSON value of a field, or "" if it is missing or null.
-std::string_view value_of(const std::vector<JsonFields::Member>& fields, const std::string& name) {
+std::string_view value_of(const std::vector<JsonFieldCompleter::Member>& fields,
+                          const std::string& name) {
   std::vector<std::string> names;
-  for (const JsonFields::Member& field : fields) {
+  for (const JsonFieldCompleter::Member& field : fields) {
     names.push_back(field.name);
   }
   const size_t found = find_name(name, names).number;
@@ -55,12 +56,12 @@ Status no_change(const std::string& why) { return Status(Code::kInvalidArgument,
 
 }  // namespace
 
-ChangelogDecoder::ChangelogDecoder(const kernel::Table& table, bool dates_deletions)
+ChangelogDecoder::ChangelogDecoder(const kernel::ConnectorTable& table, bool dates_deletions)
     : is_debezium_(option(table, "format") == "debezium"),
       has_keys_(is_in_kafka(table)),
       dated_column_(dates_deletions ? table.event_time : ""),
       time_form_(timestamps_of(table)) {
-  for (const kernel::Column& column : read_table(table).columns) {
+  for (const kernel::ColumnSpec& column : read_table(table).columns) {
     columns_.push_back(column.name);
     if (std::find(table.key.begin(), table.key.end(), column.name) != table.key.end()) {
       if (key_.empty()) {
@@ -126,7 +127,7 @@ Status ChangelogDecoder::add_event(std::string_view value, std::vector<std::stri
   if (!json_.split(value_of(event, "after"), after)) {
     return no_change("the event must have the row in the field 'after'");
   }
-  for (const JsonFields::Member& field : after) {
+  for (const JsonFieldCompleter::Member& field : after) {
     if (is_unavailable(field.value) &&
         find_name(field.name, columns_).number != ColumnMatch::kNone) {
       return no_change("the event lacks the unchanged value of " + field.name +
@@ -145,7 +146,7 @@ std::string ChangelogDecoder::deletion_of(Fields before, const Fields& event) {
   if (dated_column_.empty()) {
     return object_of(before, {}, true);
   }
-  std::erase_if(before, [this](const JsonFields::Member& field) {
+  std::erase_if(before, [this](const JsonFieldCompleter::Member& field) {
     return lower_case(field.name) == lower_case(dated_column_);
   });
   Fields source;
@@ -210,7 +211,7 @@ std::string ChangelogDecoder::object_of(const Fields& fields, const Key& key, bo
   for (size_t i = 0; i < key.size(); ++i) {
     object += "," + json_text(key_[i]) + ":" + key[i];
   }
-  for (const JsonFields::Member& field : fields) {
+  for (const JsonFieldCompleter::Member& field : fields) {
     const bool is_replaced =
         field.name == kernel::kDeleted || (!key.empty() && find_name(field.name, key_).is_exact);
     if (!is_replaced) {

@@ -25,7 +25,7 @@ class ChangelogDecoder {
  public:
   // If `dates_deletions` is true, a Debezium delete event gets its commit time as its event time.
   // Otherwise the deletion would have the old timestamp of the row that it deletes.
-  ChangelogDecoder(const kernel::Table& table, bool dates_deletions);
+  ChangelogDecoder(const kernel::ConnectorTable& table, bool dates_deletions);
 
   // Converts one message into up to two rows, and appends them to `objects` as JSON. An empty
   // `value` is a tombstone. `key` is empty if the message has no key.
@@ -33,7 +33,7 @@ class ChangelogDecoder {
                            std::vector<std::string>& objects);
 
  private:
-  using Fields = std::vector<JsonFields::Member>;
+  using Fields = std::vector<JsonFieldCompleter::Member>;
   using Key = std::vector<std::string>;  // a JSON value for each column of key_; empty if unknown
 
   [[nodiscard]] Status add_event(std::string_view value, std::vector<std::string>& objects);
@@ -54,7 +54,7 @@ class ChangelogDecoder {
   const std::string dated_column_;
   const std::string time_form_;  // the option `timestamps`
   bool is_text_key_ = false;     // the first key column is a VARCHAR
-  JsonFields json_;
+  JsonFieldCompleter json_;
 };
 
 }  // namespace quorate::stream

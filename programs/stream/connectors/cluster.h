@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Cluster: the connector for tables that are stored in a Quorate cluster. It is an interface, so
-// that a local job needs no client.
+// ClusterConnector: the connector for tables that are stored in a Quorate cluster. It is an
+// interface, so that a local job needs no client.
 #pragma once
 
 #include <memory>
@@ -12,20 +12,20 @@
 
 namespace quorate::stream {
 
-class Cluster {
+class ClusterConnector {
  public:
-  virtual ~Cluster() = default;
+  virtual ~ClusterConnector() = default;
   // REQUIRES: is_in_cluster(table). The same holds for open_source().
   [[nodiscard]] virtual Result<std::unique_ptr<Sink>> open_sink(
-      kernel::Engine& engine, const kernel::Table& table,
-      const std::vector<kernel::Column>& columns) = 0;
-  [[nodiscard]] virtual Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
-                                                                    const kernel::Table& table) = 0;
+      kernel::Engine& engine, const kernel::ConnectorTable& table,
+      const std::vector<kernel::ColumnSpec>& columns) = 0;
+  [[nodiscard]] virtual Result<std::unique_ptr<Source>> open_source(
+      kernel::Engine& engine, const kernel::ConnectorTable& table) = 0;
   // Implements the SQL function get_key(). Reader threads may call this concurrently.
   [[nodiscard]] virtual Result<kernel::ExternalFunctions::Values> look_up(
       const std::string& keyspace, const std::vector<std::string>& keys) = 0;
   // Identifies the current attempt, that is, this execution of the job by a worker. File sinks use
-  // it to fence off earlier attempts (see FileGuard). Returns nullopt if the cluster does not
+  // it to fence off earlier attempts (see FileFence). Returns nullopt if the cluster does not
   // manage this job.
   [[nodiscard]] virtual std::optional<JobAttempt> attempt() { return std::nullopt; }
 

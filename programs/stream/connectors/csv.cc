@@ -7,15 +7,15 @@
 
 namespace quorate::stream {
 
-bool has_header(const kernel::Table& table) {
+bool has_header(const kernel::ConnectorTable& table) {
   const auto format = table.options.find("format");
   const auto header = table.options.find("header");
   return format != table.options.end() && format->second == "csv" &&
          (header == table.options.end() || header->second != "false");
 }
 
-Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view header) {
-  CsvColumns result;
+Result<CsvColumnMap> csv_columns(const kernel::ConnectorTable& table, std::string_view header) {
+  CsvColumnMap result;
   if (!has_header(table)) {
     result.count = table.columns.size();
     for (size_t i = 0; i < result.count; ++i) {
@@ -31,7 +31,7 @@ Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view head
   (void)split_csv(header, fields, unquoted,
                   [&](size_t, std::string_view name) { names.emplace_back(name); });
   result.count = names.size();
-  for (const kernel::Column& column : table.columns) {
+  for (const kernel::ColumnSpec& column : table.columns) {
     const size_t found = find_name(column.name, names).number;
     if (found == ColumnMatch::kNone) {
       std::string known;

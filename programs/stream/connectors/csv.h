@@ -12,15 +12,16 @@
 namespace quorate::stream {
 
 // Maps the columns of the table to the fields of a line.
-struct CsvColumns {
+struct CsvColumnMap {
   size_t count = 0;
   std::vector<size_t> of_column;
 };
 
 // Matches the table's columns to CSV fields by the names in the `header` line. If the option
 // `header` is 'false', the fields are taken to be in the order of the columns.
-[[nodiscard]] Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view header);
-[[nodiscard]] bool has_header(const kernel::Table& table);
+[[nodiscard]] Result<CsvColumnMap> csv_columns(const kernel::ConnectorTable& table,
+                                               std::string_view header);
+[[nodiscard]] bool has_header(const kernel::ConnectorTable& table);
 
 // Calls `visit` for each field. An empty unquoted field is NULL, and is passed as a view whose
 // data() is null. Quoted fields are unescaped into `unquoted`, which must have enough capacity not

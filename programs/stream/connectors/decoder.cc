@@ -16,8 +16,8 @@
 namespace quorate::stream {
 namespace {
 
-std::vector<kernel::Column> with_headers_as_text(std::vector<kernel::Column> columns) {
-  for (kernel::Column& column : columns) {
+std::vector<kernel::ColumnSpec> with_headers_as_text(std::vector<kernel::ColumnSpec> columns) {
+  for (kernel::ColumnSpec& column : columns) {
     if (column.name == "_headers") {
       column.type = "VARCHAR";
     }
@@ -25,15 +25,16 @@ std::vector<kernel::Column> with_headers_as_text(std::vector<kernel::Column> col
   return columns;
 }
 
-std::vector<kernel::ValueRows::Type> value_types(const std::vector<kernel::Column>& columns) {
-  std::vector<kernel::ValueRows::Type> types;
-  for (const kernel::Column& column : columns) {
-    types.push_back(*kernel::ValueRows::type_of(column.type));
+std::vector<kernel::TypedBatchBuilder::Type> value_types(
+    const std::vector<kernel::ColumnSpec>& columns) {
+  std::vector<kernel::TypedBatchBuilder::Type> types;
+  for (const kernel::ColumnSpec& column : columns) {
+    types.push_back(*kernel::TypedBatchBuilder::type_of(column.type));
   }
   return types;
 }
 
-std::string headers_of(const Message& message) {
+std::string headers_of(const MessageMetadata& message) {
   std::string text = "{";
   for (const auto& [name, value] : message.headers) {
     if (text.size() != 1) {
@@ -46,11 +47,11 @@ std::string headers_of(const Message& message) {
 
 }  // namespace
 
-MessageRows::MessageRows(const kernel::Table& table)
+MessageMetadataColumns::MessageMetadataColumns(const kernel::ConnectorTable& table)
     : columns_(with_headers_as_text(table.message)), rows_(value_types(columns_)) {}
 
-kernel::Batch MessageRows::batch(std::span<const Message> messages,
-                                 std::span<const size_t> numbers) {
+kernel::Batch MessageMetadataColumns::batch(std::span<const MessageMetadata> messages,
+                                            std::span<const size_t> numbers) {
   rows_.clear();
   texts_.clear();
   for (size_t column = 0; column < columns_.size(); ++column) {
@@ -61,7 +62,7 @@ kernel::Batch MessageRows::batch(std::span<const Message> messages,
   return rows_.batch(numbers.size());
 }
 
-void MessageRows::set(size_t column, size_t row, const Message& message) {
+void MessageMetadataColumns::set(size_t column, size_t row, const MessageMetadata& message) {
   const std::string_view name = columns_[column].name;
   if ((name == "_key" && !message.key) || (name == "_timestamp" && !message.time)) {
     rows_.set_null(column, row);
@@ -81,24 +82,24 @@ void MessageRows::set(size_t column, size_t row, const Message& message) {
 
 namespace {
 
-using kernel::Column;
-using kernel::Table;
+using kernel::ColumnSpec;
+using kernel::ConnectorTable;
 
 // Returns the structure argument of json_transform: {"name":"TYPE"}.
-std::string structure(const std::vector<const Column*>& columns) {
+std::string structure(const std::vector<const ColumnSpec*>& columns) {
   std::string text;
-  for (const Column* column : columns) {
+  for (const ColumnSpec* column : columns) {
     text += (text.empty() ? "{" : ",") + json_text(column->name) + ":" + json_text(column->type);
   }
   return literal(text.empty() ? "{}" : text + "}");
 }
 
-std::string json_query(const Table& table, const std::vector<bool>& used) {
-  const std::vector<Column> columns = read_columns(table);
-  std::vector<const Column*> wanted;
+std::string json_query(const ConnectorTable& table, const std::vector<bool>& used) {
+  const std::vector<ColumnSpec> columns = read_columns(table);
+  std::vector<const ColumnSpec*> wanted;
   std::vector<std::string> values;
   for (size_t i = 0; i < columns.size(); ++i) {
-    const Column& column = columns[i];
+    const ColumnSpec& column = columns[i];
     values.push_back(used[i] ? "(j)." + stream::quoted(column.name) : "");
     if (used[i]) {
       wanted.push_back(&column);
@@ -109,14 +110,14 @@ std::string json_query(const Table& table, const std::vector<bool>& used) {
       "(SELECT json_transform_strict(line, " + structure(wanted) + ") AS j FROM edge)");
 }
 
-// Returns the query that converts the output of the fast parser (JsonRows) to the table's columns.
-// `columns` are the columns that the parser has read; all others become NULL.
-std::string plain_json(const Table& table, const std::vector<Column>& columns) {
+// Returns the query that converts the output of the fast parser (JsonRowParser) to the table's
+// columns. `columns` are the columns that the parser has read; all others become NULL.
+std::string plain_json(const ConnectorTable& table, const std::vector<ColumnSpec>& columns) {
   std::vector<std::string> values;
-  for (const Column& column : table.columns) {
-    const bool is_used = std::any_of(columns.begin(), columns.end(), [&column](const Column& one) {
-      return one.name == column.name;
-    });
+  for (const ColumnSpec& column : table.columns) {
+    const bool is_used =
+        std::any_of(columns.begin(), columns.end(),
+                    [&column](const ColumnSpec& one) { return one.name == column.name; });
     values.push_back(is_used ? stream::quoted(column.name) : "");
   }
   return read_query(table, values, "edge");
@@ -151,9 +152,10 @@ size_t next_line_at(std::span<const size_t> origins, size_t at) {
 
 }  // namespace
 
-Result<std::unique_ptr<Decoder>> Decoder::make(kernel::Engine& engine, const Table& table,
-                                               std::string_view header) {
-  std::unique_ptr<Decoder> decoder(new Decoder());
+Result<std::unique_ptr<RowDecoder>> RowDecoder::make(kernel::Engine& engine,
+                                                     const ConnectorTable& table,
+                                                     std::string_view header) {
+  std::unique_ptr<RowDecoder> decoder(new RowDecoder());
   const std::vector<bool> used = wanted_columns(engine, table);
   decoder->skip_ = option(table, "on_error") == "skip";
   decoder->csv_ = option(table, "format") == "csv";
@@ -163,18 +165,18 @@ Result<std::unique_ptr<Decoder>> Decoder::make(kernel::Engine& engine, const Tab
     RETURN_IF_ERROR(decoder->prepare_json(engine, read_table(table), used));
   }
   RETURN_IF_ERROR(decoder->prepare_rows(engine, table));
-  decoder->texts_ = std::make_unique<kernel::TextRows>(decoder->fields_);
+  decoder->texts_ = std::make_unique<kernel::TextBatchBuilder>(decoder->fields_);
   decoder->numbers_.resize(kernel::kBatchRowsMax);
   std::iota(decoder->numbers_.begin(), decoder->numbers_.end(), 0);
   return decoder;
 }
 
-Status Decoder::prepare_csv(kernel::Engine& engine, const Table& table,
-                            const std::vector<bool>& used, std::string_view header) {
+Status RowDecoder::prepare_csv(kernel::Engine& engine, const ConnectorTable& table,
+                               const std::vector<bool>& used, std::string_view header) {
   const auto fields = csv_columns(table, header);
   RETURN_IF_ERROR(fields);
   fields_ = fields->count;
-  std::vector<Column> input;
+  std::vector<ColumnSpec> input;
   for (size_t i = 0; i < fields_; ++i) {
     input.push_back({"f" + std::to_string(i), "VARCHAR"});
   }
@@ -190,15 +192,16 @@ Status Decoder::prepare_csv(kernel::Engine& engine, const Table& table,
   return Status::success();
 }
 
-Status Decoder::prepare_json(kernel::Engine& engine, const Table& table,
-                             const std::vector<bool>& used) {
-  // Rows from the fast parser (JsonRows) need no time zone conversion: it accepts only UTC times.
-  Table in_utc = table;
+Status RowDecoder::prepare_json(kernel::Engine& engine, const ConnectorTable& table,
+                                const std::vector<bool>& used) {
+  // Rows from the fast parser (JsonRowParser) need no time zone conversion: it accepts only UTC
+  // times.
+  ConnectorTable in_utc = table;
   if (timestamps_of(table) == "zoned") {
     in_utc.options["timestamps"] = "text";
   }
-  const std::vector<Column> columns = read_columns(in_utc);
-  std::vector<Column> wanted;
+  const std::vector<ColumnSpec> columns = read_columns(in_utc);
+  std::vector<ColumnSpec> wanted;
   shape_.kind = kernel::JsonShape::Kind::kObject;
   for (size_t i = 0; i < columns.size(); ++i) {
     if (used[i]) {
@@ -209,7 +212,7 @@ Status Decoder::prepare_json(kernel::Engine& engine, const Table& table,
   }
   found_.resize(wanted.size());
   has_gaps_ = needs_exact_values(shape_);
-  if ((plain_rows_ = JsonRows::make(wanted)) != nullptr) {
+  if ((plain_rows_ = JsonRowParser::make(wanted)) != nullptr) {
     auto plain = engine.compile(wanted, plain_json(in_utc, wanted));
     RETURN_IF_ERROR(plain);
     plain_ = std::move(*plain);
@@ -220,7 +223,7 @@ Status Decoder::prepare_json(kernel::Engine& engine, const Table& table,
   return Status::success();
 }
 
-Status Decoder::prepare_rows(kernel::Engine& engine, const Table& table) {
+Status RowDecoder::prepare_rows(kernel::Engine& engine, const ConnectorTable& table) {
   watermark_ = table.columns.size();
   if (!table.event_time.empty()) {
     ahead_ = table.ahead == 0 ? kAhead : table.ahead;
@@ -228,10 +231,10 @@ Status Decoder::prepare_rows(kernel::Engine& engine, const Table& table) {
   if (table.is_changing) {
     changes_.emplace(table, !engine.used_columns(kernel::versions_table(table.name)).empty());
   }
-  std::vector<Column> input = read_table(table).columns;
+  std::vector<ColumnSpec> input = read_table(table).columns;
   std::string from = "edge";
   if (!table.message.empty()) {
-    for (const Column& column : message_rows_.emplace(table).columns()) {
+    for (const ColumnSpec& column : message_rows_.emplace(table).columns()) {
       input.push_back(column);
       if (column.name == "_headers") {
         from = "(SELECT * REPLACE (_headers::JSON::MAP(VARCHAR, VARCHAR) AS _headers) FROM edge)";
@@ -244,7 +247,7 @@ Status Decoder::prepare_rows(kernel::Engine& engine, const Table& table) {
   return Status::success();
 }
 
-Status Decoder::fill(Lines lines) {
+Status RowDecoder::fill(Lines lines) {
   if (!csv_ && std::ranges::any_of(lines, is_json_null)) {
     return Status(Code::kInvalidArgument, "the line is not a JSON object");
   }
@@ -280,7 +283,7 @@ Status Decoder::fill(Lines lines) {
   return Status::success();
 }
 
-Status Decoder::fill_complete(Lines lines) {
+Status RowDecoder::fill_complete(Lines lines) {
   completed_.resize(std::max(completed_.size(), lines.size()));
   for (size_t row = 0; row < lines.size(); ++row) {
     const bool is_complete = json_.complete(lines[row], shape_, completed_[row]);
@@ -293,8 +296,9 @@ Status Decoder::fill_complete(Lines lines) {
   return Status::success();
 }
 
-Status Decoder::push(Lines lines, const std::string& name, uint64_t first,
-                     const kernel::BatchVisitor& visit, std::span<const Message> messages) {
+Status RowDecoder::push(Lines lines, const std::string& name, uint64_t first,
+                        const kernel::BatchVisitor& visit,
+                        std::span<const MessageMetadata> messages) {
   const Input input{lines, name, first, visit, messages};
   if (changes_) {
     return push_changes(input);
@@ -302,7 +306,7 @@ Status Decoder::push(Lines lines, const std::string& name, uint64_t first,
   return push_texts(lines, Origins(numbers_).first(lines.size()), input);
 }
 
-Status Decoder::push_changes(const Input& input) {
+Status RowDecoder::push_changes(const Input& input) {
   std::vector<std::string> objects;
   std::vector<size_t> origins;
   for (size_t line = 0; line < input.lines.size(); ++line) {
@@ -321,8 +325,8 @@ Status Decoder::push_changes(const Input& input) {
   return Status::success();
 }
 
-Status Decoder::push_texts(Lines texts, Origins origins, const Input& input) {
-  // Try the parsers from the fastest to the most tolerant: first JsonRows, then DuckDB's JSON
+Status RowDecoder::push_texts(Lines texts, Origins origins, const Input& input) {
+  // Try the parsers from the fastest to the most tolerant: first JsonRowParser, then DuckDB's JSON
   // functions, then the same functions after adding missing fields. As a last resort, parse one
   // line at a time to find the bad one. A parser that fails emits no rows, so the next can start
   // over.
@@ -349,8 +353,8 @@ Status Decoder::push_texts(Lines texts, Origins origins, const Input& input) {
   return push_each(texts, origins, input);
 }
 
-Status Decoder::convert(const kernel::FilterProjectChain& chain, kernel::Batch batch,
-                        Origins origins, const Input& input, bool& is_read) {
+Status RowDecoder::convert(const kernel::FilterProjectChain& chain, kernel::Batch batch,
+                           Origins origins, const Input& input, bool& is_read) {
   const auto make_rows = [&](kernel::Batch& columns) {
     return rows_.push(columns, [&](kernel::Batch& rows) {
       is_read = true;
@@ -368,7 +372,7 @@ Status Decoder::convert(const kernel::FilterProjectChain& chain, kernel::Batch b
   });
 }
 
-std::vector<std::string> Decoder::missing_columns() const {
+std::vector<std::string> RowDecoder::missing_columns() const {
   std::vector<std::string> missing;
   for (size_t i = 0; i < found_.size(); ++i) {
     if (!found_[i]) {
@@ -378,7 +382,7 @@ std::vector<std::string> Decoder::missing_columns() const {
   return missing;
 }
 
-Status Decoder::give(kernel::Batch& rows, const kernel::BatchVisitor& visit) const {
+Status RowDecoder::give(kernel::Batch& rows, const kernel::BatchVisitor& visit) const {
   if (ahead_ == 0) {
     return visit(rows);
   }
@@ -387,7 +391,7 @@ Status Decoder::give(kernel::Batch& rows, const kernel::BatchVisitor& visit) con
                                      watermark_, visit);
 }
 
-Status Decoder::push_each(Lines texts, Origins origins, const Input& input) {
+Status RowDecoder::push_each(Lines texts, Origins origins, const Input& input) {
   for (size_t row = 0, count = 0; row < texts.size(); row += count) {
     count = next_line_at(origins, row + 1) - row;
     bool is_read = false;
@@ -404,7 +408,7 @@ Status Decoder::push_each(Lines texts, Origins origins, const Input& input) {
   return Status::success();
 }
 
-Status Decoder::reject(const Input& input, size_t line, const Status& why) {
+Status RowDecoder::reject(const Input& input, size_t line, const Status& why) {
   const uint64_t number = input.messages.empty()
                               ? input.first + line
                               : static_cast<uint64_t>(input.messages[line].offset);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Decoder: parses lines of text into the rows of a table, with the watermark as an extra column.
+// RowDecoder: parses lines of text into the rows of a table, with the watermark as an extra column.
 //
 // A watermark that is far ahead of the wall clock is replaced by NULL. Otherwise a single wrong
 // date would make all following rows late.
@@ -23,8 +23,8 @@
 
 namespace quorate::stream {
 
-// Message: the metadata of the Kafka or queue message from which an input line came.
-struct Message {
+// The metadata of the Kafka or queue message from which an input line came.
+struct MessageMetadata {
   std::optional<std::string_view> key = {};
   std::optional<kernel::Time> time = {};
   int64_t partition = 0;
@@ -32,26 +32,26 @@ struct Message {
   std::map<std::string_view, std::optional<std::string_view>> headers = {};
 };
 
-// MessageRows: a table can use the metadata of a Kafka or queue message, such as `_timestamp`, as
-// columns (Table::message). This class builds a batch with those columns.
-class MessageRows {
+// A table can use the metadata of a Kafka or queue message, such as `_timestamp`, as
+// columns (ConnectorTable::message). This class builds a batch with those columns.
+class MessageMetadataColumns {
  public:
   // REQUIRES: !table.message.empty().
-  explicit MessageRows(const kernel::Table& table);
+  explicit MessageMetadataColumns(const kernel::ConnectorTable& table);
 
   // Returns the columns of the batch. The column `_headers` has the message's headers as a JSON
   // string.
-  [[nodiscard]] const std::vector<kernel::Column>& columns() const { return columns_; }
+  [[nodiscard]] const std::vector<kernel::ColumnSpec>& columns() const { return columns_; }
   // Returns a batch whose row i has the metadata of messages[numbers[i]]. The batch is valid until
   // the next call.
-  [[nodiscard]] kernel::Batch batch(std::span<const Message> messages,
+  [[nodiscard]] kernel::Batch batch(std::span<const MessageMetadata> messages,
                                     std::span<const size_t> numbers);
 
  private:
-  void set(size_t column, size_t row, const Message& message);
+  void set(size_t column, size_t row, const MessageMetadata& message);
 
-  const std::vector<kernel::Column> columns_;
-  kernel::ValueRows rows_;
+  const std::vector<kernel::ColumnSpec> columns_;
+  kernel::TypedBatchBuilder rows_;
   std::deque<std::string> texts_;
 };
 
@@ -61,20 +61,20 @@ struct SkippedLine {
   std::string error;
 };
 
-class Decoder {
+class RowDecoder {
  public:
   // The table's option `format` is json (default), debezium or csv. Columns that no query uses are
   // NULL. `header` is the header line of a CSV file, if it has one.
-  [[nodiscard]] static Result<std::unique_ptr<Decoder>> make(kernel::Engine& engine,
-                                                             const kernel::Table& table,
-                                                             std::string_view header);
+  [[nodiscard]] static Result<std::unique_ptr<RowDecoder>> make(kernel::Engine& engine,
+                                                                const kernel::ConnectorTable& table,
+                                                                std::string_view header);
 
   // Decodes the lines and calls `visit` with their rows. Error messages use `name` (the file, topic
   // or queue) and `first` (the number of the first line). If needs_messages() is true, a caller
   // that reads a topic or queue must pass the metadata of each line in `messages`.
   [[nodiscard]] Status push(std::span<const std::string_view> lines, const std::string& name,
                             uint64_t first, const kernel::BatchVisitor& visit,
-                            std::span<const Message> messages = {});
+                            std::span<const MessageMetadata> messages = {});
   [[nodiscard]] bool needs_messages() const { return message_rows_ || changes_; }
   // True if an empty line is a row: in CSV with one column, that is how NULL is written.
   [[nodiscard]] bool reads_empty_lines() const { return csv_ && fields_ == 1; }
@@ -90,17 +90,17 @@ class Decoder {
     const std::string& name;
     uint64_t first;
     const kernel::BatchVisitor& visit;
-    std::span<const Message> messages;
+    std::span<const MessageMetadata> messages;
   };
   using Lines = std::span<const std::string_view>;
   using Origins = std::span<const size_t>;  // for each text, the index of its input line
 
-  Decoder() = default;
-  [[nodiscard]] Status prepare_csv(kernel::Engine& engine, const kernel::Table& table,
+  RowDecoder() = default;
+  [[nodiscard]] Status prepare_csv(kernel::Engine& engine, const kernel::ConnectorTable& table,
                                    const std::vector<bool>& used, std::string_view header);
-  [[nodiscard]] Status prepare_json(kernel::Engine& engine, const kernel::Table& table,
+  [[nodiscard]] Status prepare_json(kernel::Engine& engine, const kernel::ConnectorTable& table,
                                     const std::vector<bool>& used);
-  [[nodiscard]] Status prepare_rows(kernel::Engine& engine, const kernel::Table& table);
+  [[nodiscard]] Status prepare_rows(kernel::Engine& engine, const kernel::ConnectorTable& table);
   [[nodiscard]] Status fill(Lines lines);
   [[nodiscard]] Status fill_complete(Lines lines);
   [[nodiscard]] Status push_changes(const Input& input);
@@ -121,13 +121,13 @@ class Decoder {
   kernel::Time ahead_ = 0;  // how far a watermark may be ahead of the clock; 0: no watermark
 
   // The fast JSON parser. It is null if a column has a type that this parser does not support.
-  std::unique_ptr<JsonRows> plain_rows_;
+  std::unique_ptr<JsonRowParser> plain_rows_;
   kernel::FilterProjectChain plain_;  // converts the output of plain_rows_ to the table's columns
-  std::unique_ptr<kernel::TextRows> texts_;
+  std::unique_ptr<kernel::TextBatchBuilder> texts_;
   std::vector<std::string> unquoted_;  // storage for unescaped CSV fields
   kernel::FilterProjectChain chain_;   // converts the raw text in texts_ to the table's columns
   kernel::JsonShape shape_;            // the structure of a line; for CSV, one part for each field
-  JsonFields json_;
+  JsonFieldCompleter json_;
   std::vector<bool> found_;  // for each of shape_.names: seen in some line
   // DuckDB's parser fails on a JSON line that lacks a field. If this flag is true, json_ first adds
   // the missing fields to each line. That extra pass is turned on once a batch has failed to
@@ -135,7 +135,7 @@ class Decoder {
   bool has_gaps_ = false;
   std::vector<std::string> completed_;  // the lines with missing fields added
   std::optional<ChangelogDecoder> changes_;
-  std::optional<MessageRows> message_rows_;
+  std::optional<MessageMetadataColumns> message_rows_;
   kernel::FilterProjectChain rows_;  // adds computed columns and the watermark
   std::vector<size_t> numbers_;      // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines
   uint64_t skipped_ = 0;

@@ -11,8 +11,8 @@
 namespace quorate::stream {
 
 [[nodiscard]] Result<std::unique_ptr<Source>> open_generator(kernel::Engine& engine,
-                                                             const kernel::Table& table);
+                                                             const kernel::ConnectorTable& table);
 [[nodiscard]] Result<std::unique_ptr<Source>> open_nexmark(kernel::Engine& engine,
-                                                           const kernel::Table& table);
+                                                           const kernel::ConnectorTable& table);
 
 }  // namespace quorate::stream

@@ -220,7 +220,8 @@ bool JsonScanner::skip_members(char close, int depth) {
 
 using kernel::JsonShape;
 
-bool JsonFields::complete(std::string_view object, const JsonShape& shape, std::string& result) {
+bool JsonFieldCompleter::complete(std::string_view object, const JsonShape& shape,
+                                  std::string& result) {
   at_ = copied_ = object.data();
   end_ = at_ + object.size();
   result_ = &result;
@@ -234,7 +235,7 @@ bool JsonFields::complete(std::string_view object, const JsonShape& shape, std::
   return true;
 }
 
-bool JsonFields::split(std::string_view object, std::vector<Member>& fields) {
+bool JsonFieldCompleter::split(std::string_view object, std::vector<Member>& fields) {
   at_ = object.data();
   end_ = at_ + object.size();
   unescaped_.clear();
@@ -254,7 +255,7 @@ bool JsonFields::split(std::string_view object, std::vector<Member>& fields) {
   return false;
 }
 
-bool JsonFields::read_value(const JsonShape& shape) {
+bool JsonFieldCompleter::read_value(const JsonShape& shape) {
   if (shape.kind == JsonShape::Kind::kObject && next() == '{') {
     return read_object(shape);
   }
@@ -270,7 +271,7 @@ bool JsonFields::read_value(const JsonShape& shape) {
   return read_exact(shape);
 }
 
-bool JsonFields::read_exact(const JsonShape& shape) {
+bool JsonFieldCompleter::read_exact(const JsonShape& shape) {
   (void)next();
   const char* const begin = at_;
   if (!skip_value()) {
@@ -300,7 +301,7 @@ bool JsonFields::read_exact(const JsonShape& shape) {
 // Reads an object in up to two passes. The first pass matches its fields to the names in `shape`.
 // The second, if needed, renames fields and descends into nested values. One pass is not enough,
 // because a later field with the exact name wins over an earlier one that differs in case.
-bool JsonFields::read_object(const JsonShape& shape) {
+bool JsonFieldCompleter::read_object(const JsonShape& shape) {
   struct Field {
     const char* name = nullptr;
     bool is_exact = false;
@@ -349,7 +350,7 @@ bool JsonFields::read_object(const JsonShape& shape) {
   return is_read;
 }
 
-bool JsonFields::read_list(const JsonShape& part) {
+bool JsonFieldCompleter::read_list(const JsonShape& part) {
   ++at_;
   if (next() == ']') {
     return consume(']');
@@ -362,7 +363,7 @@ bool JsonFields::read_list(const JsonShape& part) {
   return consume(']');
 }
 
-bool JsonFields::each_field(const std::function<bool(Name)>& visit) {
+bool JsonFieldCompleter::each_field(const std::function<bool(Name)>& visit) {
   ++at_;
   if (next() == '}') {
     return consume('}');
@@ -384,7 +385,7 @@ bool JsonFields::each_field(const std::function<bool(Name)>& visit) {
 }
 
 // Does not validate the value. DuckDB's JSON functions will do that.
-bool JsonFields::skip_value() {
+bool JsonFieldCompleter::skip_value() {
   size_t depth = 0;
   while (at_ != end_) {
     const char c = *at_;
@@ -409,7 +410,7 @@ bool JsonFields::skip_value() {
   return false;
 }
 
-bool JsonFields::skip_text() {
+bool JsonFieldCompleter::skip_text() {
   const char* const begin = ++at_;
   while ((at_ = std::find(at_, end_, '"')) != end_) {
     const char* plain = at_++;
@@ -423,7 +424,7 @@ bool JsonFields::skip_text() {
   return false;
 }
 
-bool JsonFields::consume(char wanted) {
+bool JsonFieldCompleter::consume(char wanted) {
   if (next() != wanted) {
     return false;
   }
@@ -431,14 +432,14 @@ bool JsonFields::consume(char wanted) {
   return true;
 }
 
-char JsonFields::next() {
+char JsonFieldCompleter::next() {
   while (at_ != end_ && (*at_ == ' ' || *at_ == '\t' || *at_ == '\n' || *at_ == '\r')) {
     ++at_;
   }
   return at_ == end_ ? '\0' : *at_;
 }
 
-std::string_view JsonFields::unquoted(Name name) {
+std::string_view JsonFieldCompleter::unquoted(Name name) {
   name.remove_prefix(1);
   std::string_view text = name.substr(0, name.size() - 1);
   if (text.find('\\') != std::string_view::npos && !JsonScanner(name, unescaped_).read_text(text)) {
@@ -447,16 +448,16 @@ std::string_view JsonFields::unquoted(Name name) {
   return text;
 }
 
-void JsonFields::put(const char* place, std::string_view text, size_t replaced) {
+void JsonFieldCompleter::put(const char* place, std::string_view text, size_t replaced) {
   result_->append(copied_, place);
   result_->append(text);
   copied_ = place + replaced;
 }
 
-std::unique_ptr<JsonRows> JsonRows::make(const std::vector<kernel::Column>& columns) {
+std::unique_ptr<JsonRowParser> JsonRowParser::make(const std::vector<kernel::ColumnSpec>& columns) {
   std::vector<Type> types;
-  for (const kernel::Column& column : columns) {
-    const auto type = kernel::ValueRows::type_of(column.type);
+  for (const kernel::ColumnSpec& column : columns) {
+    const auto type = kernel::TypedBatchBuilder::type_of(column.type);
     if (!type.has_value()) {
       return nullptr;
     }
@@ -465,7 +466,7 @@ std::unique_ptr<JsonRows> JsonRows::make(const std::vector<kernel::Column>& colu
   if (types.empty()) {
     return nullptr;
   }
-  std::unique_ptr<JsonRows> rows(new JsonRows(types));
+  std::unique_ptr<JsonRowParser> rows(new JsonRowParser(types));
   for (size_t i = 0; i < types.size(); ++i) {
     rows->names_.push_back(columns[i].name);
     rows->fields_.push_back({types[i], rows->rows_.values(i)});
@@ -473,7 +474,7 @@ std::unique_ptr<JsonRows> JsonRows::make(const std::vector<kernel::Column>& colu
   return rows;
 }
 
-bool JsonRows::read(std::span<const std::string_view> lines) {
+bool JsonRowParser::read(std::span<const std::string_view> lines) {
   unescaped_.clear();
   rows_.clear();
   for (Field& field : fields_) {
@@ -487,13 +488,13 @@ bool JsonRows::read(std::span<const std::string_view> lines) {
   return true;
 }
 
-void JsonRows::note_found(std::vector<bool>& found) const {
+void JsonRowParser::note_found(std::vector<bool>& found) const {
   for (size_t i = 0; i < fields_.size(); ++i) {
     found[i] = found[i] || fields_[i].last_row > 0;
   }
 }
 
-bool JsonRows::read_row(std::string_view line, size_t row) {
+bool JsonRowParser::read_row(std::string_view line, size_t row) {
   JsonScanner scanner(line, unescaped_);
   if (!scanner.consume('{')) {
     return false;
@@ -519,7 +520,7 @@ bool JsonRows::read_row(std::string_view line, size_t row) {
   return scanner.is_at_end();
 }
 
-bool JsonRows::find_column(JsonScanner& scanner, size_t place, ColumnMatch& column) {
+bool JsonRowParser::find_column(JsonScanner& scanner, size_t place, ColumnMatch& column) {
   if (!scanner.take_exactly("\"")) {
     return false;
   }
@@ -541,7 +542,7 @@ bool JsonRows::find_column(JsonScanner& scanner, size_t place, ColumnMatch& colu
   return true;
 }
 
-bool JsonRows::read_field(JsonScanner& scanner, ColumnMatch column, size_t row) {
+bool JsonRowParser::read_field(JsonScanner& scanner, ColumnMatch column, size_t row) {
   if (column.number == ColumnMatch::kNone) {
     return scanner.skip_value();
   }
@@ -562,7 +563,7 @@ bool JsonRows::read_field(JsonScanner& scanner, ColumnMatch column, size_t row) 
   return read_value(scanner, column.number, row);
 }
 
-bool JsonRows::read_value(JsonScanner& scanner, size_t column, size_t row) {
+bool JsonRowParser::read_value(JsonScanner& scanner, size_t column, size_t row) {
   const Field& field = fields_[column];
   if (scanner.next() == 'n') {
     rows_.set_null(column, row);
@@ -601,7 +602,7 @@ bool JsonRows::read_value(JsonScanner& scanner, size_t column, size_t row) {
 
 // Parses "2026-01-31 23:59:59", optionally with T instead of the space and with up to six
 // fractional digits. The time is read as UTC, with or without a final Z.
-bool JsonRows::read_time(std::string_view text, kernel::Time& time) {
+bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
   text.remove_suffix(text.ends_with('Z') ? 1 : 0);
   constexpr size_t kDaySize = 10;
   constexpr size_t kSize = 19;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Helpers that turn a stream's JSON input into rows: a tokenizer (JsonScanner), a pass that adds
-// missing fields (JsonFields), and a fast parser for flat objects (JsonRows).
+// missing fields (JsonFieldCompleter), and a fast parser for flat objects (JsonRowParser).
 #pragma once
 
 #include <cstdint>
@@ -73,13 +73,13 @@ class JsonScanner {
   std::deque<std::string>& unescaped_;
 };
 
-// JsonFields: rewrites JSON objects so that they have all fields of their SQL type.
+// Rewrites JSON objects so that they have all fields of their SQL type.
 //
 // DuckDB's JSON functions fail if an object lacks a field, at any depth. So missing fields are
 // added as null, and a field whose name differs only in case (names.h) is renamed. Everything else
 // is copied unchanged, whether it is valid or not. The same pass finds values that a cast would
 // round (exact.h).
-class JsonFields {
+class JsonFieldCompleter {
  public:
   // Writes the rewritten object to `result`. Returns false if the text is not an object or is
   // truncated.
@@ -126,7 +126,7 @@ class JsonFields {
   Status type_error_;
 };
 
-// JsonRows: parses plain JSON objects directly into columns, much faster than DuckDB's JSON
+// Parses plain JSON objects directly into columns, much faster than DuckDB's JSON
 // functions.
 //
 // An object is "plain" if each field has the type of its column, is null or is missing. Unknown
@@ -134,10 +134,11 @@ class JsonFields {
 // it with DuckDB's JSON functions. The result is therefore always the same as with those functions.
 //
 // names.h defines how fields are matched to columns.
-class JsonRows {
+class JsonRowParser {
  public:
   // Returns null if there are no columns, or if a column has an unsupported type.
-  [[nodiscard]] static std::unique_ptr<JsonRows> make(const std::vector<kernel::Column>& columns);
+  [[nodiscard]] static std::unique_ptr<JsonRowParser> make(
+      const std::vector<kernel::ColumnSpec>& columns);
 
   // Parses one JSON object per line. Returns false if a line needs DuckDB's parser, for example
   // because a field does not have its column's type. The lines must stay valid while the result of
@@ -149,7 +150,7 @@ class JsonRows {
   [[nodiscard]] kernel::Batch batch(size_t rows) { return rows_.batch(rows); }
 
  private:
-  using Type = kernel::ValueRows::Type;
+  using Type = kernel::TypedBatchBuilder::Type;
   struct Field {
     Type type;
     void* values = nullptr;  // the column's array
@@ -163,7 +164,7 @@ class JsonRows {
     ColumnMatch column;
   };
 
-  explicit JsonRows(const std::vector<Type>& types) : rows_(types) {}
+  explicit JsonRowParser(const std::vector<Type>& types) : rows_(types) {}
   [[nodiscard]] bool read_row(std::string_view line, size_t row);
   // Finds the column that the next field belongs to, if there is one.
   [[nodiscard]] bool find_column(JsonScanner& scanner, size_t place, ColumnMatch& column);
@@ -171,7 +172,7 @@ class JsonRows {
   [[nodiscard]] bool read_value(JsonScanner& scanner, size_t column, size_t row);
   [[nodiscard]] bool read_time(std::string_view text, kernel::Time& time);
 
-  kernel::ValueRows rows_;
+  kernel::TypedBatchBuilder rows_;
   std::vector<std::string> names_;  // the column names
   std::vector<Field> fields_;
   std::vector<FieldPrediction> guesses_;  // by field position

@@ -17,7 +17,7 @@ using Words = std::vector<std::string_view>;
 
 enum class OptionScope : uint8_t { kBoth, kSource, kSink };
 
-struct Option {
+struct OptionSpec {
   std::string_view name;
   OptionScope use = OptionScope::kBoth;
   Words connectors = {};  // the connectors that support the option; empty: all
@@ -25,12 +25,12 @@ struct Option {
   bool is_number = false;
 };
 
-const std::vector<Option>& known_options() {
+const std::vector<OptionSpec>& known_options() {
   using enum OptionScope;
   static const Words decoded = {"stdin", "file", "kafka", "queue", "stream"};
   static const Words sources = {"stdin", "file",  "generator", "nexmark",
                                 "kafka", "queue", "stream"};
-  static const std::vector<Option> options = {
+  static const std::vector<OptionSpec> options = {
       {"connector",
        kBoth,
        {},
@@ -95,7 +95,7 @@ bool has(const std::vector<std::string_view>& words, std::string_view word) {
 
 // Checks for table options that would be ignored or would not work as the user intends. Returns an
 // error message, or "" if there is no such option.
-std::string conflict_of(const kernel::Table& table) {
+std::string conflict_of(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   if (const Status path = check_local(option(table, "path")); !path.ok()) {
     return "the option path: " + path.message();
@@ -109,7 +109,7 @@ std::string conflict_of(const kernel::Table& table) {
   if (connector == "sorted_set" && table.key.size() > 1 && !table.options.contains("member")) {
     return "the PRIMARY KEY has several columns, so the option 'member' is required";
   }
-  for (const kernel::Column& column : table.columns) {
+  for (const kernel::ColumnSpec& column : table.columns) {
     if ((connector == "hash" || connector == "stream") && has_type(column.type, "BLOB")) {
       return "the fields of a " + connector + " are text, and the column " + column.name +
              " has a BLOB. Use VARCHAR, for example with base64()";
@@ -119,14 +119,14 @@ std::string conflict_of(const kernel::Table& table) {
 }
 
 // Checks for options and columns that are incompatible. Returns an error message, or "".
-std::string mismatch_of(const kernel::Table& table) {
+std::string mismatch_of(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   const std::string format = option(table, "format");
   const auto is_computed = [&table](const std::string& name) {
     return name == table.arrival ||
            std::ranges::count(table.computed, name, &kernel::ComputedColumn::name) > 0;
   };
-  if (std::ranges::all_of(table.columns, is_computed, &kernel::Column::name)) {
+  if (std::ranges::all_of(table.columns, is_computed, &kernel::ColumnSpec::name)) {
     return "the table needs at least one column that is not computed";
   }
   if (format == "csv" && (connector == "kafka" || table.is_changing)) {
@@ -148,7 +148,7 @@ std::string mismatch_of(const kernel::Table& table) {
   }
   const std::string times = option(table, "timestamps");
   const bool has_numbers = times == "s" || times == "ms" || times == "us";
-  for (const kernel::Column& column : table.columns) {
+  for (const kernel::ColumnSpec& column : table.columns) {
     const bool is_nested = column.type.find_first_of("([") != std::string::npos;
     if (has_numbers && is_nested && has_timestamps(column) && !is_computed(column.name)) {
       return "timestamps = '" + times + "' cannot read the times inside the column " + column.name +
@@ -165,12 +165,12 @@ std::string mismatch_of(const kernel::Table& table) {
 
 }  // namespace
 
-Result<std::string> partition_columns(const kernel::Table& table) {
+Result<std::string> partition_columns(const kernel::ConnectorTable& table) {
   std::string list;
   std::istringstream names(option(table, "partition_by"));
   for (std::string name; std::getline(names >> std::ws, name, ',');) {
     name.erase(name.find_last_not_of(' ') + 1);
-    if (std::ranges::none_of(table.columns, [&name](const kernel::Column& column) {
+    if (std::ranges::none_of(table.columns, [&name](const kernel::ColumnSpec& column) {
           return lower_case(column.name) == lower_case(name);
         })) {
       return Status(Code::kInvalidArgument,
@@ -184,12 +184,12 @@ Result<std::string> partition_columns(const kernel::Table& table) {
   return list;
 }
 
-bool has_timestamps(const kernel::Column& column) {
+bool has_timestamps(const kernel::ColumnSpec& column) {
   return std::ranges::any_of(std::array{"TIMESTAMP", "TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS"},
                              [&column](const char* type) { return has_type(column.type, type); });
 }
 
-bool is_complete(const kernel::Table& table) {
+bool is_complete(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   if (connector == "file" || connector == "stdin") {
     std::error_code ignored;
@@ -212,8 +212,8 @@ Status check_local(const std::string& path) {
   return Status::success();
 }
 
-Status check_directions(const kernel::Table& table, bool is_read, bool is_written) {
-  for (const Option& known : known_options()) {
+Status check_directions(const kernel::ConnectorTable& table, bool is_read, bool is_written) {
+  for (const OptionSpec& known : known_options()) {
     const bool is_ignored = known.use == OptionScope::kSource
                                 ? is_written && !is_read
                                 : known.use == OptionScope::kSink && is_read && !is_written;
@@ -227,7 +227,7 @@ Status check_directions(const kernel::Table& table, bool is_read, bool is_writte
   return Status::success();
 }
 
-Status check_use(const kernel::Table& table, bool writes) {
+Status check_use(const kernel::ConnectorTable& table, bool writes) {
   const std::string connector = option(table, "connector");
   if (writes ? has({"stdin", "generator", "nexmark"}, connector)
              : connector == "stdout" || has_named_rows(table)) {
@@ -252,7 +252,7 @@ Status check_use(const kernel::Table& table, bool writes) {
   return Status::success();
 }
 
-std::string option(const kernel::Table& table, std::string_view name) {
+std::string option(const kernel::ConnectorTable& table, std::string_view name) {
   const auto found = table.options.find(std::string(name));
   if (found == table.options.end()) {
     return {};
@@ -269,7 +269,7 @@ Status error_of(const std::string& table, const Status& status) {
   return status.saying("table " + table + ": " + status.message());
 }
 
-Status check_options(const kernel::Table& table) {
+Status check_options(const kernel::ConnectorTable& table) {
   const auto fail = [&](const std::string& text) {
     return Status(Code::kInvalidArgument, "table " + table.name + ": " + text);
   };
@@ -280,10 +280,10 @@ Status check_options(const kernel::Table& table) {
   }
   for (const auto& [name, value] : table.options) {
     const auto known = std::find_if(known_options().begin(), known_options().end(),
-                                    [&](const Option& one) { return one.name == name; });
+                                    [&](const OptionSpec& one) { return one.name == name; });
     if (known == known_options().end()) {
       std::vector<std::string_view> names;
-      for (const Option& one : known_options()) {
+      for (const OptionSpec& one : known_options()) {
         names.push_back(one.name);
       }
       return fail("there is no option " + name + "; there are " + list_of(names));

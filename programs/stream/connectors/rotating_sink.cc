@@ -94,10 +94,10 @@ struct OpenFile {
   [[nodiscard]] OpenFile next() const { return {.writer = writer, .number = number + 1}; }
 };
 
-struct FileLayout {
+struct OutputFileFormat {
   std::string format;
   bool has_partitions = false;
-  kernel::RowFiles files = {};  // how DuckDB writes the files; `path` is not set
+  kernel::RowFileWriter files = {};  // how DuckDB writes the files; `path` is not set
 
   void write(Writer& writer) const {
     writer.bytes(format);
@@ -109,8 +109,8 @@ struct FileLayout {
       writer.bytes(name);
     }
   }
-  [[nodiscard]] static FileLayout read(Reader& reader) {
-    FileLayout layout{std::string(reader.bytes()), reader.boolean()};
+  [[nodiscard]] static OutputFileFormat read(Reader& reader) {
+    OutputFileFormat layout{std::string(reader.bytes()), reader.boolean()};
     layout.files.select = reader.bytes();
     layout.files.options = reader.bytes();
     for (size_t left = reader.count(1); left > 0; --left) {
@@ -120,7 +120,7 @@ struct FileLayout {
   }
   // `files.select` is the SELECT list that produces the file's columns. It contains each name and
   // type, so the comparison also detects a renamed column or a changed type.
-  bool operator==(const FileLayout& other) const {
+  bool operator==(const OutputFileFormat& other) const {
     return files.select == other.files.select && files.options == other.files.options;
   }
 };
@@ -130,7 +130,7 @@ struct FileLayout {
 // (`completes`).
 struct CheckpointedRows {
   OpenFile file;  // the file as it was before these rows were added
-  FileLayout layout;
+  OutputFileFormat layout;
   bool completes = false;
   std::string_view rows = {};
 
@@ -149,7 +149,7 @@ struct CheckpointedRows {
     Reader reader(bytes);
     const CheckpointedRows portion{
         {reader.varint(), reader.varint(), Time(reader.varint()), reader.varint()},
-        FileLayout::read(reader),
+        OutputFileFormat::read(reader),
         reader.boolean(),
         reader.rest()};
     if (!reader.ok()) {
@@ -167,8 +167,8 @@ struct CheckpointedRows {
 
 class RotatingSink final : public Sink {
  public:
-  RotatingSink(kernel::Engine& engine, const kernel::Table& table, fs::path directory,
-               FileLayout layout, std::unique_ptr<FileGuard> guard)
+  RotatingSink(kernel::Engine& engine, const kernel::ConnectorTable& table, fs::path directory,
+               OutputFileFormat layout, std::unique_ptr<FileFence> guard)
       : engine_(engine),
         period_(table.rotate),
         directory_(std::move(directory)),
@@ -299,7 +299,7 @@ class RotatingSink final : public Sink {
   }
 
   Status put_file(const fs::path& path, uint64_t place, std::string_view bytes) const {
-    kernel::Table file;
+    kernel::ConnectorTable file;
     file.options = {{"connector", "file"}, {"path", path}};
     const auto output = open_output(file, true);
     RETURN_IF_ERROR(output);
@@ -310,7 +310,7 @@ class RotatingSink final : public Sink {
     return sync_path(directory_);
   }
 
-  Status convert(const OpenFile& file, const FileLayout& layout) const {
+  Status convert(const OpenFile& file, const OutputFileFormat& layout) const {
     const fs::path ready = hidden(file, ".ready");
     std::error_code error;
     fs::remove_all(ready, error);
@@ -320,7 +320,7 @@ class RotatingSink final : public Sink {
     RETURN_IF_ERROR(file_error(ready, error));
     const auto rows = read_file(hidden(file, ".rows"));
     RETURN_IF_ERROR(rows);
-    kernel::RowFiles files = layout.files;
+    kernel::RowFileWriter files = layout.files;
     files.path = layout.has_partitions ? ready : ready / "data_0";
     RETURN_IF_ERROR(engine_.write_files(files, [&rows](const kernel::BatchVisitor& visit) {
       return kernel::each_batch(*rows, visit);
@@ -378,8 +378,8 @@ class RotatingSink final : public Sink {
   kernel::Engine& engine_;
   const Time period_;
   const fs::path directory_;
-  const FileLayout layout_;
-  const std::unique_ptr<FileGuard> guard_;  // null if only one attempt can run at a time
+  const OutputFileFormat layout_;
+  const std::unique_ptr<FileFence> guard_;  // null if only one attempt can run at a time
   OpenFile open_;
   std::string rows_;  // rows that seal() has not yet moved into a checkpoint
   bool is_held_ = false;
@@ -388,10 +388,11 @@ class RotatingSink final : public Sink {
   bool has_put_ = false;
 };
 
-FileLayout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& columns) {
+OutputFileFormat layout_of(const kernel::ConnectorTable& table,
+                           const std::vector<kernel::ColumnSpec>& columns) {
   const std::string format = option(table, "format").empty() ? "json" : option(table, "format");
-  kernel::RowFiles files{.select = "", .options = "FORMAT " + format};
-  for (const kernel::Column& column : columns) {
+  kernel::RowFileWriter files{.select = "", .options = "FORMAT " + format};
+  for (const kernel::ColumnSpec& column : columns) {
     files.names.push_back(column.name);
     const std::string name = stream::quoted(column.name);
     // Parquet has no 128-bit integers, and DuckDB would round them to DOUBLE.
@@ -421,8 +422,9 @@ FileLayout layout_of(const kernel::Table& table, const std::vector<kernel::Colum
 
 }  // namespace
 
-Result<std::unique_ptr<Sink>> open_rotating_sink(kernel::Engine& engine, const kernel::Table& table,
-                                                 const std::vector<kernel::Column>& columns,
+Result<std::unique_ptr<Sink>> open_rotating_sink(kernel::Engine& engine,
+                                                 const kernel::ConnectorTable& table,
+                                                 const std::vector<kernel::ColumnSpec>& columns,
                                                  const std::optional<JobAttempt>& attempt) {
   std::error_code error;
   fs::path directory = option(table, "path");
@@ -431,9 +433,9 @@ Result<std::unique_ptr<Sink>> open_rotating_sink(kernel::Engine& engine, const k
     directory = fs::canonical(directory, error);
   }
   RETURN_IF_ERROR(file_error(option(table, "path"), error));
-  std::unique_ptr<FileGuard> guard;
+  std::unique_ptr<FileFence> guard;
   if (attempt.has_value()) {
-    auto claimed = FileGuard::claim(directory / ("." + percent_encode(table.name)), *attempt);
+    auto claimed = FileFence::claim(directory / ("." + percent_encode(table.name)), *attempt);
     RETURN_IF_ERROR(claimed);
     guard = std::move(*claimed);
   }

@@ -23,9 +23,9 @@
 namespace quorate::stream {
 
 // Opens the sink. A job that was moved to another worker may still be running on the old one. If
-// `attempt` is set, a FileGuard (sink.h) keeps such earlier attempts from writing to the directory.
+// `attempt` is set, a FileFence (sink.h) keeps such earlier attempts from writing to the directory.
 [[nodiscard]] Result<std::unique_ptr<Sink>> open_rotating_sink(
-    kernel::Engine& engine, const kernel::Table& table, const std::vector<kernel::Column>& columns,
-    const std::optional<JobAttempt>& attempt);
+    kernel::Engine& engine, const kernel::ConnectorTable& table,
+    const std::vector<kernel::ColumnSpec>& columns, const std::optional<JobAttempt>& attempt);
 
 }  // namespace quorate::stream

@@ -21,19 +21,19 @@
 namespace quorate::stream {
 namespace {
 
-// The timeout for locking an owner file (see FileGuard). The lock is held only during a write, but
+// The timeout for locking an owner file (see FileFence). The lock is held only during a write, but
 // its holder may be suspended indefinitely. After the timeout, the job fails and is restarted.
 constexpr auto kLockedMax = std::chrono::seconds(10);
 constexpr auto kLockPause = std::chrono::milliseconds(5);
 
-// OwnerFile: a handle to an open and locked owner file. An owner file records which process may
-// write to a sink's output (see FileGuard).
-class OwnerFile {
+// A handle to an open and locked owner file. An owner file records which process may
+// write to a sink's output (see FileFence).
+class OwnerLockFile {
  public:
-  explicit OwnerFile(int descriptor) : descriptor_(descriptor) {}
-  ~OwnerFile() { ::close(descriptor_); }  // closing also releases the lock
-  OwnerFile(const OwnerFile&) = delete;
-  OwnerFile& operator=(const OwnerFile&) = delete;
+  explicit OwnerLockFile(int descriptor) : descriptor_(descriptor) {}
+  ~OwnerLockFile() { ::close(descriptor_); }  // closing also releases the lock
+  OwnerLockFile(const OwnerLockFile&) = delete;
+  OwnerLockFile& operator=(const OwnerLockFile&) = delete;
 
   [[nodiscard]] std::string read() const {
     std::array<char, 4096> text;
@@ -53,12 +53,12 @@ Status owner_error(const std::string& path) {
   return Status(Code::kUnavailable, path + ": " + std::strerror(errno));
 }
 
-Result<std::unique_ptr<OwnerFile>> lock(const std::string& path, int flags) {
+Result<std::unique_ptr<OwnerLockFile>> lock(const std::string& path, int flags) {
   const int descriptor = ::open(path.c_str(), O_RDWR | O_CLOEXEC | flags, 0666);
   if (descriptor < 0) {
     return owner_error(path);
   }
-  auto file = std::make_unique<OwnerFile>(descriptor);
+  auto file = std::make_unique<OwnerLockFile>(descriptor);
   const auto end = std::chrono::steady_clock::now() + kLockedMax;
   while (::flock(descriptor, LOCK_EX | LOCK_NB) != 0) {
     if (errno != EWOULDBLOCK && errno != EINTR) {
@@ -77,7 +77,7 @@ Result<std::unique_ptr<OwnerFile>> lock(const std::string& path, int flags) {
 
 }  // namespace
 
-Result<std::unique_ptr<FileGuard>> FileGuard::claim(const std::string& path,
+Result<std::unique_ptr<FileFence>> FileFence::claim(const std::string& path,
                                                     const JobAttempt& attempt) {
   const std::string owner = path + ".owner";
   const auto file = lock(owner, O_CREAT);
@@ -88,10 +88,10 @@ Result<std::unique_ptr<FileGuard>> FileGuard::claim(const std::string& path,
   if (!(*file)->write(attempt.name)) {
     return owner_error(owner);
   }
-  return std::unique_ptr<FileGuard>(new FileGuard(owner, attempt));
+  return std::unique_ptr<FileFence>(new FileFence(owner, attempt));
 }
 
-Status FileGuard::write(const std::function<Status()>& function) const {
+Status FileFence::write(const std::function<Status()>& function) const {
   const auto file = lock(path_, 0);
   RETURN_IF_ERROR(file);
   const std::string owner = (*file)->read();
@@ -146,9 +146,9 @@ Status put_at(int descriptor, const std::string& name, uint64_t place, std::stri
 
 // Makes the column names unique, as JSON objects require. For example, a second column named
 // `total` becomes `total_1`.
-std::vector<kernel::Column> distinct(std::vector<kernel::Column> columns) {
+std::vector<kernel::ColumnSpec> distinct(std::vector<kernel::ColumnSpec> columns) {
   std::set<std::string> names;
-  for (kernel::Column& column : columns) {
+  for (kernel::ColumnSpec& column : columns) {
     const std::string name = column.name;
     for (int i = 1; !names.insert(column.name).second; ++i) {
       column.name = name + "_" + std::to_string(i);
@@ -157,14 +157,14 @@ std::vector<kernel::Column> distinct(std::vector<kernel::Column> columns) {
   return columns;
 }
 
-std::string sql_text(const kernel::Column& column) {
+std::string sql_text(const kernel::ColumnSpec& column) {
   return stream::quoted(column.name) + "::VARCHAR";
 }
 
 // Returns a SQL query that formats each row as a line of CSV.
-std::string csv_query(const std::vector<kernel::Column>& columns) {
+std::string csv_query(const std::vector<kernel::ColumnSpec>& columns) {
   std::string list;
-  for (const kernel::Column& column : columns) {
+  for (const kernel::ColumnSpec& column : columns) {
     const std::string text = sql_text(column);
     if (!list.empty()) {
       list += " || ',' || ";
@@ -176,9 +176,9 @@ std::string csv_query(const std::vector<kernel::Column>& columns) {
   return "SELECT " + list + " FROM edge";
 }
 
-std::string csv_header(const std::vector<kernel::Column>& columns) {
+std::string csv_header(const std::vector<kernel::ColumnSpec>& columns) {
   std::string line;
-  for (const kernel::Column& column : columns) {
+  for (const kernel::ColumnSpec& column : columns) {
     const bool is_plain = column.name.find_first_of("\",\r\n") == std::string::npos;
     // CSV and SQL quote a name in the same way.
     if (!line.empty()) {
@@ -191,7 +191,7 @@ std::string csv_header(const std::vector<kernel::Column>& columns) {
 
 // Returns a cheap SQL condition that is true if the column's value may contain NaN or Infinity.
 // Returns "" if the column's type cannot hold such numbers.
-std::string may_be_infinite(const kernel::Column& column) {
+std::string may_be_infinite(const kernel::ColumnSpec& column) {
   const std::string name = stream::quoted(column.name);
   if (column.type == "DOUBLE" || column.type == "FLOAT") {
     return "NOT isfinite(" + name + ")";
@@ -224,7 +224,7 @@ std::string valid_json(const std::string& value, const std::string& condition) {
 
 class LineSink final : public Sink {
  public:
-  LineSink(kernel::FilterProjectChain encode, std::string header, Output output)
+  LineSink(kernel::FilterProjectChain encode, std::string header, OutputCallbacks output)
       : encode_(std::move(encode)),
         output_(std::move(output)),
         text_(std::move(header)),
@@ -320,7 +320,7 @@ class LineSink final : public Sink {
   }
 
   const kernel::FilterProjectChain encode_;
-  const Output output_;
+  const OutputCallbacks output_;
   std::string text_;
   bool is_held_ = false;
   uint64_t place_;  // position of text_ in the output
@@ -344,7 +344,7 @@ Status put_out_again(Sink& sink, std::string_view sealed, kernel::Time age,
   return Status::success();
 }
 
-std::string json_value(const kernel::Column& column) {
+std::string json_value(const kernel::ColumnSpec& column) {
   const std::string value = stream::quoted(column.name) + "::" + column.type;
   const std::string condition = may_be_infinite(column);
   if (condition.empty()) {
@@ -353,13 +353,13 @@ std::string json_value(const kernel::Column& column) {
   return "(" + valid_json(value, condition) + ")::JSON";
 }
 
-std::string json_expression(const std::vector<kernel::Column>& columns) {
+std::string json_expression(const std::vector<kernel::ColumnSpec>& columns) {
   std::string list;
   std::string conditions;
   const auto object = [&](const std::string& more) {
     return valid_json("struct_pack(" + list + more + ")", conditions);
   };
-  for (const kernel::Column& column : columns) {
+  for (const kernel::ColumnSpec& column : columns) {
     const std::string name = stream::quoted(column.name);
     if (column.marks_deletion) {
       return "CASE WHEN " + name + " THEN " + object(", " + name + " := true") + " ELSE " +
@@ -379,7 +379,7 @@ std::string json_expression(const std::vector<kernel::Column>& columns) {
   return object("");
 }
 
-std::string field_text(const kernel::Column& column) {
+std::string field_text(const kernel::ColumnSpec& column) {
   const bool is_nested = column.type.ends_with(']') || column.type.starts_with("STRUCT") ||
                          column.type.starts_with("MAP");
   if (column.marks_deletion) {
@@ -391,7 +391,7 @@ std::string field_text(const kernel::Column& column) {
   return sql_text(column);
 }
 
-SortedSet sorted_set_of(const kernel::Table& table) {
+SortedSetExpressions sorted_set_of(const kernel::ConnectorTable& table) {
   const auto text = [&table](std::string_view name, const std::string& otherwise) {
     return "(" + (option(table, name).empty() ? otherwise : option(table, name)) + ")";
   };
@@ -401,9 +401,9 @@ SortedSet sorted_set_of(const kernel::Table& table) {
           text("score", stream::quoted(table.columns.back().name))};
 }
 
-std::string key_expression(const kernel::Table& table) {
+std::string key_expression(const kernel::ConnectorTable& table) {
   if (option(table, "connector") == "sorted_set") {
-    const SortedSet set = sorted_set_of(table);
+    const SortedSetExpressions set = sorted_set_of(table);
     return "to_json([" + set.key + ", " + set.member + "])";
   }
   if (std::string key = option(table, "key"); !key.empty()) {
@@ -412,8 +412,8 @@ std::string key_expression(const kernel::Table& table) {
   const bool is_named = has_named_rows(table);
   // A key of several columns is written as a JSON object, so that a source can split it again.
   if (!is_named && table.key.size() > 1) {
-    std::vector<kernel::Column> columns = table.columns;
-    std::erase_if(columns, [&table](const kernel::Column& column) {
+    std::vector<kernel::ColumnSpec> columns = table.columns;
+    std::erase_if(columns, [&table](const kernel::ColumnSpec& column) {
       return std::ranges::count(table.key, column.name) == 0;
     });
     return json_expression(columns);
@@ -429,7 +429,8 @@ std::string key_expression(const kernel::Table& table) {
   return key;
 }
 
-std::string value_expression(const kernel::Table& table, std::vector<kernel::Column> columns) {
+std::string value_expression(const kernel::ConnectorTable& table,
+                             std::vector<kernel::ColumnSpec> columns) {
   const bool may_delete = columns.back().marks_deletion && !key_expression(table).empty();
   columns.resize(columns.size() - (may_delete ? 1 : 0));
   std::string value = option(table, "value");
@@ -443,9 +444,9 @@ std::string value_expression(const kernel::Table& table, std::vector<kernel::Col
 }
 
 Result<std::unique_ptr<Sink>> make_line_sink(kernel::Engine& engine,
-                                             const std::vector<kernel::Column>& columns, bool csv,
-                                             bool header, Output output) {
-  const std::vector<kernel::Column> named = distinct(columns);
+                                             const std::vector<kernel::ColumnSpec>& columns,
+                                             bool csv, bool header, OutputCallbacks output) {
+  const std::vector<kernel::ColumnSpec> named = distinct(columns);
   auto encode = engine.compile(
       named, csv ? csv_query(named) : "SELECT " + json_expression(named) + " FROM edge");
   RETURN_IF_ERROR(encode);
@@ -454,10 +455,10 @@ Result<std::unique_ptr<Sink>> make_line_sink(kernel::Engine& engine,
 }
 
 Result<std::unique_ptr<Sink>> make_field_sink(kernel::Engine& engine,
-                                              const std::vector<kernel::Column>& columns,
-                                              Output output) {
+                                              const std::vector<kernel::ColumnSpec>& columns,
+                                              OutputCallbacks output) {
   std::string pairs;
-  for (const kernel::Column& column : columns) {
+  for (const kernel::ColumnSpec& column : columns) {
     const std::string text = field_text(column);
     pairs += (pairs.empty() ? "CASE WHEN " : ", CASE WHEN ") + text + " IS NOT NULL THEN [" +
              literal(column.name) + ", " + text + "] END";
@@ -472,15 +473,15 @@ Result<std::unique_ptr<Sink>> make_field_sink(kernel::Engine& engine,
       std::make_unique<LineSink>(std::move(*encode), "", std::move(output)));
 }
 
-Write standard_output() {
+WriteTextCallback standard_output() {
   return [](std::string_view text) { return write_all(STDOUT_FILENO, "standard output", text); };
 }
 
-Result<Output> open_output(const kernel::Table& table, bool is_resumed,
-                           const std::optional<JobAttempt>& attempt) {
+Result<OutputCallbacks> open_output(const kernel::ConnectorTable& table, bool is_resumed,
+                                    const std::optional<JobAttempt>& attempt) {
   const std::string connector = option(table, "connector");
   if (connector == "stdout") {
-    return Output{standard_output()};
+    return OutputCallbacks{standard_output()};
   }
   const std::string path = option(table, "path");
   const int descriptor = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0666);
@@ -488,16 +489,16 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
     return failed_at(path);
   }
   const std::shared_ptr<void> file(nullptr, [descriptor](void*) { ::close(descriptor); });
-  Output output{[file, descriptor, path](std::string_view text) {
+  OutputCallbacks output{[file, descriptor, path](std::string_view text) {
     return write_all(descriptor, path, text);
   }};
   struct stat about = {};
   if (::fstat(descriptor, &about) != 0 || !S_ISREG(about.st_mode)) {
     return output;
   }
-  std::shared_ptr<const FileGuard> guard;  // null if only one attempt can run at a time
+  std::shared_ptr<const FileFence> guard;  // null if only one attempt can run at a time
   if (attempt.has_value()) {
-    auto claimed = FileGuard::claim(path, *attempt);
+    auto claimed = FileFence::claim(path, *attempt);
     RETURN_IF_ERROR(claimed);
     guard = std::move(*claimed);
   }

@@ -24,7 +24,7 @@ struct JobAttempt {
   std::function<Status()> check = {};
 };
 
-// FileGuard: fences earlier attempts of a job from a file on a shared disk.
+// Fences earlier attempts of a job from a file on a shared disk.
 //
 // An attempt may be suspended, and wake up after another worker has taken over its job. It must not
 // write or truncate the file then. So the attempt that opened the file last is its owner:
@@ -33,10 +33,10 @@ struct JobAttempt {
 //   out.json.owner   names the owner. A writer locks it, checks the name, writes, and unlocks
 //
 // The lock ensures that ownership cannot change between the check and the write.
-class FileGuard {
+class FileFence {
  public:
   // Makes `attempt` the owner of the file. Fails if another attempt has taken over the job.
-  [[nodiscard]] static Result<std::unique_ptr<FileGuard>> claim(const std::string& path,
+  [[nodiscard]] static Result<std::unique_ptr<FileFence>> claim(const std::string& path,
                                                                 const JobAttempt& attempt);
 
   // Calls `function`, which writes to the file, while the ".owner" file is locked. Fails without
@@ -44,7 +44,7 @@ class FileGuard {
   [[nodiscard]] Status write(const std::function<Status()>& function) const;
 
  private:
-  FileGuard(std::string path, JobAttempt attempt)
+  FileFence(std::string path, JobAttempt attempt)
       : path_(std::move(path)), attempt_(std::move(attempt)) {}
 
   const std::string path_;  // path of the owner file
@@ -52,10 +52,10 @@ class FileGuard {
 };
 
 // Writes text to an output immediately.
-using Write = std::function<Status(std::string_view)>;
+using WriteTextCallback = std::function<Status(std::string_view)>;
 
-struct Output {
-  Write write;
+struct OutputCallbacks {
+  WriteTextCallback write;
   // Writes the text at the given position and truncates the output after it, so repeating a call is
   // harmless. An output that cannot seek leaves `put` unset, and may get its last rows twice after
   // a restart.
@@ -135,47 +135,48 @@ class NullSink final : public Sink {
 
 // Returns a SQL expression for the column's value in JSON. JSON has no numbers for "Infinity",
 // "-Infinity" and "NaN", so they become strings, which a source parses as numbers again.
-[[nodiscard]] std::string json_value(const kernel::Column& column);
+[[nodiscard]] std::string json_value(const kernel::ColumnSpec& column);
 // Returns a SQL expression for a JSON object with all columns. A retracted row gets the field
 // "_deleted": true.
 // REQUIRES: the column names are unique.
-[[nodiscard]] std::string json_expression(const std::vector<kernel::Column>& columns);
+[[nodiscard]] std::string json_expression(const std::vector<kernel::ColumnSpec>& columns);
 
 // Returns a SQL expression for the column's value as a field of a Redis hash or stream entry: JSON
 // for a list, struct or map, and otherwise plain text. A NULL result means that the field is
 // omitted.
-[[nodiscard]] std::string field_text(const kernel::Column& column);
+[[nodiscard]] std::string field_text(const kernel::ColumnSpec& column);
 
 // The SQL expressions that compute a row's entry in a Redis sorted set.
-struct SortedSet {
+struct SortedSetExpressions {
   std::string key;
   std::string member;
   std::string score;
 };
-[[nodiscard]] SortedSet sorted_set_of(const kernel::Table& table);
+[[nodiscard]] SortedSetExpressions sorted_set_of(const kernel::ConnectorTable& table);
 
 // Returns a SQL expression for the key that identifies a row, or "" if the table has no key. If the
 // table writes to Redis sorted sets, the expression combines the Redis key and the member.
-[[nodiscard]] std::string key_expression(const kernel::Table& table);
+[[nodiscard]] std::string key_expression(const kernel::ConnectorTable& table);
 // Returns a SQL expression for the value to store under a row's key: the table's option `value`, or
 // else the row as JSON. It yields NULL for a deleted row.
-[[nodiscard]] std::string value_expression(const kernel::Table& table,
-                                           std::vector<kernel::Column> columns);
+[[nodiscard]] std::string value_expression(const kernel::ConnectorTable& table,
+                                           std::vector<kernel::ColumnSpec> columns);
 
 // Creates a sink that writes one line of JSON or CSV per row.
 [[nodiscard]] Result<std::unique_ptr<Sink>> make_line_sink(
-    kernel::Engine& engine, const std::vector<kernel::Column>& columns, bool csv, bool header,
-    Output output);
+    kernel::Engine& engine, const std::vector<kernel::ColumnSpec>& columns, bool csv, bool header,
+    OutputCallbacks output);
 
 // Creates a sink that writes each row as one line of JSON: [name, value, name, value, ...]. The
 // values come from field_text(). NULL columns are omitted, and a row of only NULLs is an error.
 [[nodiscard]] Result<std::unique_ptr<Sink>> make_field_sink(
-    kernel::Engine& engine, const std::vector<kernel::Column>& columns, Output output);
+    kernel::Engine& engine, const std::vector<kernel::ColumnSpec>& columns, OutputCallbacks output);
 
 // Opens the output that the option `connector` names. A file is truncated unless `is_resumed`. If
-// `attempt` is set, a FileGuard fences off earlier attempts that may still be running.
-[[nodiscard]] Result<Output> open_output(const kernel::Table& table, bool is_resumed,
-                                         const std::optional<JobAttempt>& attempt = {});
-[[nodiscard]] Write standard_output();
+// `attempt` is set, a FileFence fences off earlier attempts that may still be running.
+[[nodiscard]] Result<OutputCallbacks> open_output(const kernel::ConnectorTable& table,
+                                                  bool is_resumed,
+                                                  const std::optional<JobAttempt>& attempt = {});
+[[nodiscard]] WriteTextCallback standard_output();
 
 }  // namespace quorate::stream

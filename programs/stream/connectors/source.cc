@@ -205,7 +205,8 @@ constexpr std::chrono::milliseconds kLineWait(100);
 
 class LineSource final : public Source {
  public:
-  LineSource(std::unique_ptr<LineReader> reader, kernel::Engine& engine, kernel::Table table)
+  LineSource(std::unique_ptr<LineReader> reader, kernel::Engine& engine,
+             kernel::ConnectorTable table)
       : reader_(std::move(reader)), engine_(engine), table_(std::move(table)) {}
 
   Result<bool> read(const kernel::BatchVisitor& visit) override {
@@ -303,7 +304,7 @@ class LineSource final : public Source {
       header = lines->empty() ? "" : lines->front();
       ++next_line_;
     }
-    auto decoder = Decoder::make(engine_, table_, header);
+    auto decoder = RowDecoder::make(engine_, table_, header);
     RETURN_IF_ERROR(decoder);
     decoder_ = std::move(*decoder);
     return Status::success();
@@ -311,15 +312,16 @@ class LineSource final : public Source {
 
   const std::unique_ptr<LineReader> reader_;
   kernel::Engine& engine_;
-  const kernel::Table table_;
-  std::unique_ptr<Decoder> decoder_;
+  const kernel::ConnectorTable table_;
+  std::unique_ptr<RowDecoder> decoder_;
   uint64_t next_line_ = 1;
   uint64_t skipped_before_ = 0;  // lines skipped before the restart
 };
 
 }  // namespace
 
-Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine, const kernel::Table& table) {
+Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
+                                            const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   int descriptor = -1;
   std::string name = "standard input";

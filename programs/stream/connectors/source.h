@@ -16,14 +16,14 @@ namespace quorate::stream {
 
 // Says which parts of a source, such as Kafka partitions, one of `count` reader threads
 // reads. The parts are dealt out in round-robin order.
-struct ReaderShare {
+struct ReaderAssignment {
   size_t index = 0;
   size_t count = 1;
   [[nodiscard]] bool has(uint64_t part) const { return part % count == index; }
 };
 
-// Partition: a part of a source that has its own watermark.
-struct Partition {
+// A part of a source that has its own watermark.
+struct PartitionWatermark {
   std::string name;
   kernel::Time time = kernel::kBeginOfTime;  // the latest watermark that was read
   uint64_t lag = 0;                          // rows that are available but not yet read
@@ -44,7 +44,7 @@ class Source {
   // Each reader thread has its own Source. Makes this one read only its share of the input, such as
   // some Kafka partitions. Returns false if the source cannot be split. Must be called before
   // resume().
-  [[nodiscard]] virtual bool divide(const ReaderShare&) { return false; }
+  [[nodiscard]] virtual bool divide(const ReaderAssignment&) { return false; }
 
   // Waits for rows and passes them to `visit` in one or more batches. A batch has the columns of
   // the table, followed by the watermark of each row. Returns false at the end of input. A source
@@ -65,7 +65,7 @@ class Source {
   [[nodiscard]] virtual uint64_t lag() const { return 0; }
   // Returns the partitions that may be holding back the watermark. An unpartitioned source returns
   // none.
-  [[nodiscard]] virtual std::vector<Partition> partitions() const { return {}; }
+  [[nodiscard]] virtual std::vector<PartitionWatermark> partitions() const { return {}; }
   // Returns the number of unparsable lines that were skipped because of on_error = 'skip'.
   [[nodiscard]] virtual uint64_t skipped() const { return 0; }
   // Returns the lines that the last read() skipped.
@@ -90,6 +90,6 @@ class Source {
 
 // Opens the source that the option `connector` names: standard input, a file or a generator.
 [[nodiscard]] Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
-                                                          const kernel::Table& table);
+                                                          const kernel::ConnectorTable& table);
 
 }  // namespace quorate::stream

@@ -13,8 +13,8 @@
 
 namespace quorate::stream {
 
-kernel::Table read_table(const kernel::Table& table) {
-  kernel::Table read = table;
+kernel::ConnectorTable read_table(const kernel::ConnectorTable& table) {
+  kernel::ConnectorTable read = table;
   for (size_t i = table.columns.size(); i-- > 0;) {
     const std::string& name = table.columns[i].name;
     const auto is_named = [&name](const kernel::ComputedColumn& one) { return one.name == name; };
@@ -26,7 +26,8 @@ kernel::Table read_table(const kernel::Table& table) {
   return read;
 }
 
-std::vector<bool> wanted_columns(const kernel::Engine& engine, const kernel::Table& table) {
+std::vector<bool> wanted_columns(const kernel::Engine& engine,
+                                 const kernel::ConnectorTable& table) {
   std::set<std::string> names(table.inputs.begin(), table.inputs.end());
   names.insert(table.key.begin(), table.key.end());
   names.insert({table.event_time, kernel::kDeleted});
@@ -41,7 +42,7 @@ std::vector<bool> wanted_columns(const kernel::Engine& engine, const kernel::Tab
   // queries use.
   const bool wants_all = !engine.used_columns(kernel::skipped_table(table.name)).empty();
   std::vector<bool> wanted;
-  for (const kernel::Column& column : read_table(table).columns) {
+  for (const kernel::ColumnSpec& column : read_table(table).columns) {
     wanted.push_back(wants_all || names.contains(column.name));
   }
   if (std::find(wanted.begin(), wanted.end(), true) == wanted.end()) {
@@ -59,7 +60,7 @@ struct ColumnConversion {
   std::string value;
 };
 
-ColumnConversion form_of(const kernel::Table& table, const kernel::Column& column,
+ColumnConversion form_of(const kernel::ConnectorTable& table, const kernel::ColumnSpec& column,
                          const std::string& value) {
   std::string form;
   if (has_timestamps(column)) {
@@ -99,7 +100,7 @@ bool has_word(const std::string& text, const std::string& word) {
 // Makes computed columns NULL in rows that represent a deletion. Such a row may have only its key
 // fields, so evaluating the expressions could fail. Two kinds of columns are still computed: those
 // that the key may need, and an event time derived from the message's _timestamp.
-kernel::Table sparing_deletions(kernel::Table table) {
+kernel::ConnectorTable sparing_deletions(kernel::ConnectorTable table) {
   std::string needed;  // the expressions that the key may depend on
   for (size_t i = table.computed.size(); table.is_changing && i-- > 0;) {
     auto& [name, expression] = table.computed[i];
@@ -117,7 +118,7 @@ kernel::Table sparing_deletions(kernel::Table table) {
 
 }  // namespace
 
-std::string timestamps_of(const kernel::Table& table) {
+std::string timestamps_of(const kernel::ConnectorTable& table) {
   const std::string form = option(table, "timestamps");
   if (!form.empty()) {
     return form;
@@ -128,20 +129,20 @@ std::string timestamps_of(const kernel::Table& table) {
   return "zoned";
 }
 
-std::vector<kernel::Column> read_columns(const kernel::Table& table) {
-  std::vector<kernel::Column> columns = table.columns;
-  for (kernel::Column& column : columns) {
+std::vector<kernel::ColumnSpec> read_columns(const kernel::ConnectorTable& table) {
+  std::vector<kernel::ColumnSpec> columns = table.columns;
+  for (kernel::ColumnSpec& column : columns) {
     // Read a BLOB as VARCHAR: sinks write it with escapes, which only the cast from text decodes.
     column.type = with_types(form_of(table, column, "").type, {{"BLOB", "VARCHAR"}});
   }
   return columns;
 }
 
-std::string read_query(const kernel::Table& table, const std::vector<std::string>& values,
+std::string read_query(const kernel::ConnectorTable& table, const std::vector<std::string>& values,
                        const std::string& from) {
   std::string columns;
   auto value = values.begin();
-  for (const kernel::Column& column : read_table(table).columns) {
+  for (const kernel::ColumnSpec& column : read_table(table).columns) {
     if (!columns.empty()) {
       columns += ", ";
     }
@@ -152,9 +153,9 @@ std::string read_query(const kernel::Table& table, const std::vector<std::string
   return "SELECT " + columns + " FROM " + from;
 }
 
-std::string table_query(const kernel::Table& table, const std::string& from) {
+std::string table_query(const kernel::ConnectorTable& table, const std::string& from) {
   std::string columns;
-  for (const kernel::Column& column : table.columns) {
+  for (const kernel::ColumnSpec& column : table.columns) {
     std::string value = stream::quoted(column.name);
     if (column.name == table.arrival) {
       value = "NULL::TIMESTAMP AS " + value;
@@ -174,9 +175,9 @@ std::string table_query(const kernel::Table& table, const std::string& from) {
          kernel::with_computed(sparing_deletions(table), from) + ")";
 }
 
-std::string generated_rows(const kernel::Table& table) {
+std::string generated_rows(const kernel::ConnectorTable& table) {
   std::string names;
-  for (const kernel::Column& column : read_table(table).columns) {
+  for (const kernel::ColumnSpec& column : read_table(table).columns) {
     if (!names.empty()) {
       names += ", ";
     }
@@ -186,12 +187,12 @@ std::string generated_rows(const kernel::Table& table) {
          "(" + names + ")";
 }
 
-Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
+Status check_expressions(kernel::Engine& engine, const kernel::ConnectorTable& table) {
   std::vector<std::string> names;
-  for (const kernel::Column& column : read_table(table).columns) {
+  for (const kernel::ColumnSpec& column : read_table(table).columns) {
     names.push_back(stream::quoted(column.name));
   }
-  const std::tuple<const char*, std::vector<kernel::Column>, std::string> queries[] = {
+  const std::tuple<const char*, std::vector<kernel::ColumnSpec>, std::string> queries[] = {
       {"values", {{"n", "BIGINT"}}, read_query(table, names, generated_rows(table))},
       {"watermark", table.columns,
        "SELECT CAST(" + option(table, "watermark") + " AS TIMESTAMP) FROM edge"},
@@ -209,7 +210,7 @@ Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
     // volatile expressions: they may call Python functions, which must not run while a script is
     // checked.
     if (status.ok() && name == std::string_view("values") && !chain->is_volatile()) {
-      kernel::NumberRows numbers;
+      kernel::SequenceBatchBuilder numbers;
       kernel::Batch first = numbers.batch(0, 1);
       status = chain->push(first, [](kernel::Batch&) { return Status::success(); });
     }

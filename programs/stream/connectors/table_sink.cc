@@ -40,9 +40,10 @@ struct NaturalCellOrder {
   }
 };
 
-class TableSink final : public Sink {
+class TextTableSink final : public Sink {
  public:
-  TableSink(kernel::FilterProjectChain texts, Row names, Write write, bool is_updating)
+  TextTableSink(kernel::FilterProjectChain texts, Row names, WriteTextCallback write,
+                bool is_updating)
       : texts_(std::move(texts)),
         names_(std::move(names)),
         write_(std::move(write)),
@@ -168,7 +169,7 @@ class TableSink final : public Sink {
 
   const kernel::FilterProjectChain texts_;
   const Row names_;
-  const Write write_;
+  const WriteTextCallback write_;
   const bool is_updating_;
   std::multiset<Row, NaturalCellOrder>
       current_;  // the rows of an updating result, shown as a preview
@@ -187,13 +188,13 @@ class TableSink final : public Sink {
 }  // namespace
 
 Result<std::unique_ptr<Sink>> make_table_sink(kernel::Engine& engine,
-                                              const std::vector<kernel::Column>& columns,
-                                              Write write) {
+                                              const std::vector<kernel::ColumnSpec>& columns,
+                                              WriteTextCallback write) {
   // Rename the columns to c0, c1 and so on, because two columns of a query may have the same name.
-  std::vector<kernel::Column> numbered;
+  std::vector<kernel::ColumnSpec> numbered;
   Row names;
   std::string list;
-  for (const kernel::Column& column : columns) {
+  for (const kernel::ColumnSpec& column : columns) {
     numbered.push_back({"c" + std::to_string(names.size()), column.type});
     if (column.marks_deletion) {
       list += ", " + numbered.back().name;
@@ -207,7 +208,7 @@ Result<std::unique_ptr<Sink>> make_table_sink(kernel::Engine& engine,
   }
   auto texts = engine.compile(numbered, "SELECT " + list + " FROM edge");
   RETURN_IF_ERROR(texts);
-  return std::unique_ptr<Sink>(std::make_unique<TableSink>(
+  return std::unique_ptr<Sink>(std::make_unique<TextTableSink>(
       std::move(*texts), std::move(names), std::move(write), columns.back().marks_deletion));
 }
 

@@ -11,6 +11,7 @@
 namespace quorate::stream {
 
 [[nodiscard]] Result<std::unique_ptr<Sink>> make_table_sink(
-    kernel::Engine& engine, const std::vector<kernel::Column>& columns, Write write);
+    kernel::Engine& engine, const std::vector<kernel::ColumnSpec>& columns,
+    WriteTextCallback write);
 
 }  // namespace quorate::stream

@@ -38,7 +38,8 @@ Result<Settings> read_settings(std::string_view text) {
   return settings;
 }
 
-Result<Settings> all_settings(const kernel::Table& table, rd_kafka_type_t type, Settings ours) {
+Result<Settings> all_settings(const kernel::ConnectorTable& table, rd_kafka_type_t type,
+                              Settings ours) {
   auto all = user_settings(table);
   RETURN_IF_ERROR(all);
   ours.emplace_back("bootstrap.servers", option(table, "brokers"));
@@ -62,7 +63,7 @@ Result<Settings> all_settings(const kernel::Table& table, rd_kafka_type_t type, 
 
 }  // namespace
 
-Result<Settings> user_settings(const kernel::Table& table) {
+Result<Settings> user_settings(const kernel::ConnectorTable& table) {
   const char* const environment = std::getenv("QUORATE_KAFKA_SETTINGS");
   auto all = read_settings(environment == nullptr ? "" : environment);
   RETURN_IF_ERROR(all);
@@ -72,8 +73,8 @@ Result<Settings> user_settings(const kernel::Table& table) {
   return all;
 }
 
-Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type, const Settings& settings,
-                       OnDelivery on_delivery) {
+Result<ClientHandle> connect(const kernel::ConnectorTable& table, rd_kafka_type_t type,
+                             const Settings& settings, OnDelivery on_delivery) {
   const auto all = all_settings(table, type, settings);
   RETURN_IF_ERROR(all);
   char why[512] = {};
@@ -91,7 +92,7 @@ Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type, const S
   if (on_delivery != nullptr) {
     rd_kafka_conf_set_dr_msg_cb(made.get(), on_delivery);
   }
-  Client client(rd_kafka_new(type, made.get(), why, sizeof(why)));
+  ClientHandle client(rd_kafka_new(type, made.get(), why, sizeof(why)));
   if (client == nullptr) {
     return refuse();
   }
@@ -99,12 +100,13 @@ Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type, const S
   return client;
 }
 
-std::string topic_of(const kernel::Table& table) {
+std::string topic_of(const kernel::ConnectorTable& table) {
   const std::string topic = option(table, "topic");
   return topic.empty() ? table.name : topic;
 }
 
-Status failure(const kernel::Table& table, rd_kafka_resp_err_t error, std::string_view text) {
+Status failure(const kernel::ConnectorTable& table, rd_kafka_resp_err_t error,
+               std::string_view text) {
   constexpr rd_kafka_resp_err_t kForGood[] = {
       RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
       RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Client: a connection to a Kafka cluster. Only this folder uses librdkafka, which takes care of
-// leader discovery, reconnecting and prefetching.
+// ClientHandle: a connection to a Kafka cluster. Only this folder uses librdkafka, which takes care
+// of leader discovery, reconnecting and prefetching.
 #pragma once
 
 #include <librdkafka/rdkafka.h>
@@ -23,12 +23,12 @@ struct HandleDeleter {
     kDestroy(object);
   }
 };
-using Client = std::unique_ptr<rd_kafka_t, HandleDeleter<rd_kafka_destroy>>;
-using Topic = std::unique_ptr<rd_kafka_topic_t, HandleDeleter<rd_kafka_topic_destroy>>;
-using Queue = std::unique_ptr<rd_kafka_queue_t, HandleDeleter<rd_kafka_queue_destroy>>;
-using Error = std::unique_ptr<rd_kafka_error_t, HandleDeleter<rd_kafka_error_destroy>>;
-using Offsets = std::unique_ptr<rd_kafka_topic_partition_list_t,
-                                HandleDeleter<rd_kafka_topic_partition_list_destroy>>;
+using ClientHandle = std::unique_ptr<rd_kafka_t, HandleDeleter<rd_kafka_destroy>>;
+using TopicHandle = std::unique_ptr<rd_kafka_topic_t, HandleDeleter<rd_kafka_topic_destroy>>;
+using QueueHandle = std::unique_ptr<rd_kafka_queue_t, HandleDeleter<rd_kafka_queue_destroy>>;
+using ErrorHandle = std::unique_ptr<rd_kafka_error_t, HandleDeleter<rd_kafka_error_destroy>>;
+using PartitionListHandle = std::unique_ptr<rd_kafka_topic_partition_list_t,
+                                            HandleDeleter<rd_kafka_topic_partition_list_destroy>>;
 
 // The timeout of calls that wait for a broker.
 inline constexpr int kTimeoutMillis = 30'000;
@@ -40,17 +40,18 @@ inline constexpr int kTimeoutMillis = 30'000;
 // from rd_kafka_poll() with each delivery report.
 using Settings = std::vector<std::pair<std::string, std::string>>;
 using OnDelivery = void (*)(rd_kafka_t*, const rd_kafka_message_t*, void*);
-[[nodiscard]] Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type,
-                                     const Settings& settings, OnDelivery on_delivery = nullptr);
+[[nodiscard]] Result<ClientHandle> connect(const kernel::ConnectorTable& table,
+                                           rd_kafka_type_t type, const Settings& settings,
+                                           OnDelivery on_delivery = nullptr);
 
 // Returns the settings of QUORATE_KAFKA_SETTINGS, followed by those of the option `settings`.
-[[nodiscard]] Result<Settings> user_settings(const kernel::Table& table);
+[[nodiscard]] Result<Settings> user_settings(const kernel::ConnectorTable& table);
 
-[[nodiscard]] std::string topic_of(const kernel::Table& table);
+[[nodiscard]] std::string topic_of(const kernel::ConnectorTable& table);
 
 // Converts an error of librdkafka. The code is kInvalidArgument if the error is permanent, kTimeout
 // if the topic is not known yet, and otherwise kUnavailable, for which an immediate retry may help.
-[[nodiscard]] Status failure(const kernel::Table& table, rd_kafka_resp_err_t error,
+[[nodiscard]] Status failure(const kernel::ConnectorTable& table, rd_kafka_resp_err_t error,
                              std::string_view text);
 
 }  // namespace quorate::stream::kafka

@@ -32,7 +32,7 @@ class Topics : public testing::Test {
     engine_ = std::move(*engine);
   }
 
-  kernel::Table table(const std::string& options) {
+  kernel::ConnectorTable table(const std::string& options) {
     const auto read = engine_->read("test.sql",
                                     "CREATE OR REPLACE TABLE t (n BIGINT) WITH "
                                     "(connector = 'kafka'" +
@@ -49,7 +49,7 @@ class Topics : public testing::Test {
   }
 
   static void push(Sink& sink, size_t rows) {
-    kernel::NumberRows numbers;
+    kernel::SequenceBatchBuilder numbers;
     Batch batch = numbers.batch(0, rows);
     EXPECT_TRUE(sink.push(0, batch).ok());
   }

@@ -31,7 +31,7 @@ class MockBrokers {
   void stop() { (void)rd_kafka_mock_broker_set_down(cluster_, 1); }
 
  private:
-  Client client_;
+  ClientHandle client_;
   rd_kafka_mock_cluster_t* cluster_ = nullptr;
 };
 

@@ -41,7 +41,7 @@ class TransactionalProducer {
  public:
   // `id` is the transactional id. It also names the consumer group whose offset stores the count of
   // committed records. The table must outlive this object.
-  TransactionalProducer(const kernel::Table& table, std::string id)
+  TransactionalProducer(const kernel::ConnectorTable& table, std::string id)
       : table_(table), id_(std::move(id)) {}
 
   // Blocks until the part is committed, and retries while the brokers are unavailable. If the
@@ -67,10 +67,10 @@ class TransactionalProducer {
   template <class Call>
   [[nodiscard]] Status repeat(const Call& call) const;
 
-  const kernel::Table& table_;
+  const kernel::ConnectorTable& table_;
   const std::string id_;
-  Client producer_;  // null until open(), and after a failure
-  Topic topic_;
+  ClientHandle producer_;  // null until open(), and after a failure
+  TopicHandle topic_;
   std::atomic<bool> is_given_up_ = false;
 };
 
@@ -82,8 +82,8 @@ constexpr auto kPauseBetweenTries = std::chrono::milliseconds(100);
 // Returns a partition list with a single entry: partition 0 of the topic, at `offset`. The sink
 // uses this consumer group offset to store how many records it has written. It is not a real
 // position in the partition.
-Offsets offsets_of(const kernel::Table& table, uint64_t offset) {
-  Offsets offsets(rd_kafka_topic_partition_list_new(1));
+PartitionListHandle offsets_of(const kernel::ConnectorTable& table, uint64_t offset) {
+  PartitionListHandle offsets(rd_kafka_topic_partition_list_new(1));
   rd_kafka_topic_partition_list_add(offsets.get(), topic_of(table).c_str(), 0)->offset =
       static_cast<int64_t>(offset);
   return offsets;
@@ -99,7 +99,8 @@ std::string_view unmarked(std::string_view marked) {
 }
 
 // Queues the records in the producer, which sends them asynchronously.
-Status produce(const kernel::Table& table, rd_kafka_topic_t* topic, std::string_view records) {
+Status produce(const kernel::ConnectorTable& table, rd_kafka_topic_t* topic,
+               std::string_view records) {
   for (Reader reader(records); reader.left() > 0;) {
     const std::string_view key = unmarked(reader.bytes());
     const std::string_view value = unmarked(reader.bytes());
@@ -131,7 +132,7 @@ Status TransactionalProducer::put(const RecordBatch& part) {
     }
     if (producer_ != nullptr && status.code() != Code::kUnavailable) {
       // Abort, because an open transaction would block the topic's consumers until it times out.
-      (void)Error(rd_kafka_abort_transaction(producer_.get(), kTimeoutMillis));
+      (void)ErrorHandle(rd_kafka_abort_transaction(producer_.get(), kTimeoutMillis));
     }
     topic_.reset();
     producer_.reset();
@@ -157,7 +158,7 @@ Status TransactionalProducer::try_to_put(const RecordBatch& part) {
 // Repeats a call of librdkafka's transaction API as long as its error is retriable.
 template <class Call>
 Status TransactionalProducer::repeat(const Call& call) const {
-  Error error(call());
+  ErrorHandle error(call());
   while (error != nullptr && rd_kafka_error_is_retriable(error.get()) != 0 && !is_given_up_) {
     std::this_thread::sleep_for(kPauseBetweenTries);
     error.reset(call());
@@ -182,7 +183,7 @@ Result<uint64_t> TransactionalProducer::committed() const {
   const auto reader = connect(table_, RD_KAFKA_CONSUMER,
                               {{"group.id", id_}, {"isolation.level", "read_committed"}});
   RETURN_IF_ERROR(reader);
-  const Offsets offsets = offsets_of(table_, 0);
+  const PartitionListHandle offsets = offsets_of(table_, 0);
   const rd_kafka_resp_err_t error =
       rd_kafka_committed(reader->get(), offsets.get(), kTimeoutMillis);
   const rd_kafka_topic_partition_t& found = offsets->elems[0];
@@ -202,7 +203,7 @@ Status TransactionalProducer::commit(const RecordBatch& part) {
   const std::unique_ptr<rd_kafka_consumer_group_metadata_t,
                         HandleDeleter<rd_kafka_consumer_group_metadata_destroy>>
       group(rd_kafka_consumer_group_metadata_new(id_.c_str()));
-  const Offsets end = offsets_of(table_, part.end);
+  const PartitionListHandle end = offsets_of(table_, part.end);
   RETURN_IF_ERROR(repeat([&] {
     return rd_kafka_send_offsets_to_transaction(producer_.get(), end.get(), group.get(), -1);
   }));
@@ -218,7 +219,7 @@ constexpr kernel::Time kOffsetRetentionMin = kernel::Time{3'600} * 1'000'000;
 
 // Returns a random transactional ID. Kafka stores the count of committed records under this ID.
 // Each process counts from zero, so processes must not share an ID.
-std::string new_id(const kernel::Table& table) {
+std::string new_id(const kernel::ConnectorTable& table) {
   std::random_device random;
   std::string id = "quorate-" + topic_of(table) + "-";
   for (int digit = 0; digit < 16; ++digit) {
@@ -231,7 +232,7 @@ std::string new_id(const kernel::Table& table) {
 // which runs in the background while the job continues.
 class KafkaSink final : public Sink {
  public:
-  KafkaSink(kernel::Table table, kernel::FilterProjectChain encode)
+  KafkaSink(kernel::ConnectorTable table, kernel::FilterProjectChain encode)
       : table_(std::move(table)),
         encode_(std::move(encode)),
         transactions_(table_, new_id(table_)) {}
@@ -348,7 +349,7 @@ class KafkaSink final : public Sink {
     return sending_.get();
   }
 
-  const kernel::Table table_;
+  const kernel::ConnectorTable table_;
   const kernel::FilterProjectChain encode_;
   std::string records_;  // encoded records that are not yet sent or in a checkpoint
   uint64_t count_ = 0;   // total number of records so far
@@ -361,7 +362,7 @@ class KafkaSink final : public Sink {
 // acknowledged all earlier rows. After a crash, the rows since the last checkpoint are sent again.
 class AtLeastOnceSink final : public Sink {
  public:
-  AtLeastOnceSink(kernel::Table table, kernel::FilterProjectChain encode)
+  AtLeastOnceSink(kernel::ConnectorTable table, kernel::FilterProjectChain encode)
       : table_(std::move(table)), encode_(std::move(encode)) {}
 
   Status push(size_t, Batch& batch) override {
@@ -432,17 +433,17 @@ class AtLeastOnceSink final : public Sink {
     }
   }
 
-  const kernel::Table table_;
+  const kernel::ConnectorTable table_;
   const kernel::FilterProjectChain encode_;
   rd_kafka_resp_err_t error_ = RD_KAFKA_RESP_ERR_NO_ERROR;  // the first delivery error
-  Client producer_;                                         // null until the first row
-  Topic topic_;
+  ClientHandle producer_;                                   // null until the first row
+  TopicHandle topic_;
 };
 
 }  // namespace
 
-Result<std::unique_ptr<Sink>> open_sink(kernel::Engine& engine, const kernel::Table& table,
-                                        const std::vector<kernel::Column>& columns) {
+Result<std::unique_ptr<Sink>> open_sink(kernel::Engine& engine, const kernel::ConnectorTable& table,
+                                        const std::vector<kernel::ColumnSpec>& columns) {
   const std::string key = key_expression(table);
   auto encode = engine.compile(
       columns, "SELECT '=' || (" + (key.empty() ? "NULL" : key) + ")::VARCHAR, '=' || (" +

@@ -9,8 +9,8 @@
 
 namespace quorate::stream::kafka {
 
-[[nodiscard]] Result<std::unique_ptr<Sink>> open_sink(kernel::Engine& engine,
-                                                      const kernel::Table& table,
-                                                      const std::vector<kernel::Column>& columns);
+[[nodiscard]] Result<std::unique_ptr<Sink>> open_sink(
+    kernel::Engine& engine, const kernel::ConnectorTable& table,
+    const std::vector<kernel::ColumnSpec>& columns);
 
 }  // namespace quorate::stream::kafka

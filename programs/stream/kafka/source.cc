@@ -67,15 +67,15 @@ class MessageBatch {
   size_t count_ = 0;
 };
 
-Message message_of(const rd_kafka_message_t& source) {
+MessageMetadata message_of(const rd_kafka_message_t& source) {
   const auto view = [](const void* bytes, size_t size) {
     return bytes == nullptr
                ? std::nullopt
                : std::optional(std::string_view(static_cast<const char*>(bytes), size));
   };
-  Message message{.key = view(source.key, source.key_len),
-                  .partition = source.partition,
-                  .offset = source.offset};
+  MessageMetadata message{.key = view(source.key, source.key_len),
+                          .partition = source.partition,
+                          .offset = source.offset};
   const int64_t millis = rd_kafka_message_timestamp(&source, nullptr);
   if (millis >= 0 && millis < kernel::kEndOfTime / 1'000) {
     message.time = millis * 1'000;
@@ -104,7 +104,7 @@ struct PartitionProgress {
 
 class KafkaSource final : public Source {
  public:
-  KafkaSource(kernel::Engine& engine, kernel::Table table, Client client)
+  KafkaSource(kernel::Engine& engine, kernel::ConnectorTable table, ClientHandle client)
       : engine_(engine),
         table_(std::move(table)),
         client_(std::move(client)),
@@ -161,7 +161,7 @@ class KafkaSource final : public Source {
     return true;
   }
 
-  bool divide(const ReaderShare& share) override {
+  bool divide(const ReaderAssignment& share) override {
     share_ = share;
     std::erase_if(partitions_, [this](const auto& one) { return !is_ours(one.first); });
     return true;
@@ -181,8 +181,8 @@ class KafkaSource final : public Source {
     }
     return lag;
   }
-  std::vector<Partition> partitions() const override {
-    std::vector<Partition> active;
+  std::vector<PartitionWatermark> partitions() const override {
+    std::vector<PartitionWatermark> active;
     if (is_missing_) {
       active.push_back({"waits until the topic " + topic_of(table_) + " exists"});
     }
@@ -298,7 +298,7 @@ class KafkaSource final : public Source {
     if (decoder_) {
       return Status::success();
     }
-    auto decoder = Decoder::make(engine_, table_, "");
+    auto decoder = RowDecoder::make(engine_, table_, "");
     RETURN_IF_ERROR(decoder);
     decoder_ = std::move(*decoder);
     for (const auto& [id, partition] : partitions_) {
@@ -372,7 +372,7 @@ class KafkaSource final : public Source {
   // Asks the partition's leader for an offset. rd_kafka_query_watermark_offsets() would do the
   // same, but it has been seen to block for minutes despite its timeout if that broker is down.
   Result<int64_t> offset_of(int32_t id, int64_t place, int timeout) const {
-    const Offsets asked(rd_kafka_topic_partition_list_new(1));
+    const PartitionListHandle asked(rd_kafka_topic_partition_list_new(1));
     rd_kafka_topic_partition_list_add(asked.get(), topic_of(table_).c_str(), id)->offset = place;
     rd_kafka_resp_err_t error = rd_kafka_offsets_for_times(client_.get(), asked.get(), timeout);
     const rd_kafka_topic_partition_t& found = asked->elems[0];
@@ -478,16 +478,16 @@ class KafkaSource final : public Source {
   }
 
   kernel::Engine& engine_;
-  const kernel::Table table_;
-  const Client client_;
-  const Topic topic_;
-  const Queue queue_;  // receives the messages of all partitions
-  ReaderShare share_;
+  const kernel::ConnectorTable table_;
+  const ClientHandle client_;
+  const TopicHandle topic_;
+  const QueueHandle queue_;  // receives the messages of all partitions
+  ReaderAssignment share_;
   bool is_resumed_ = false;
   std::map<int32_t, PartitionProgress> partitions_;
-  std::unique_ptr<Decoder> decoder_;  // null until the first read()
+  std::unique_ptr<RowDecoder> decoder_;  // null until the first read()
   std::vector<std::string_view> lines_;
-  std::vector<Message> messages_;  // metadata for lines_
+  std::vector<MessageMetadata> messages_;  // metadata for lines_
   std::chrono::seconds idle_ = {};
   bool is_bounded_ = false;
   bool is_missing_ = false;              // the brokers do not know the topic
@@ -502,7 +502,8 @@ class KafkaSource final : public Source {
 
 }  // namespace
 
-Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine, const kernel::Table& table) {
+Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
+                                            const kernel::ConnectorTable& table) {
   auto client = connect(table, RD_KAFKA_CONSUMER,
                         {{"enable.partition.eof", "true"},
                          {"auto.offset.reset", "error"},

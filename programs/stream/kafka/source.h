@@ -11,6 +11,6 @@ namespace quorate::stream::kafka {
 // Reads all partitions of the topic. Offsets are stored in checkpoints, and are not committed to
 // the brokers.
 [[nodiscard]] Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
-                                                          const kernel::Table& table);
+                                                          const kernel::ConnectorTable& table);
 
 }  // namespace quorate::stream::kafka

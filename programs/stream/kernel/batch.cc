@@ -63,29 +63,29 @@ void Batch::each_text(size_t column, const std::function<void(std::string_view)>
   }
 }
 
-TextRows::TextRows(size_t columns) : chunk_(std::make_unique<duckdb::DataChunk>()) {
+TextBatchBuilder::TextBatchBuilder(size_t columns) : chunk_(std::make_unique<duckdb::DataChunk>()) {
   chunk_->Initialize(duckdb::Allocator::DefaultAllocator(),
                      duckdb::vector<duckdb::LogicalType>(columns, duckdb::LogicalType::VARCHAR));
 }
-TextRows::~TextRows() = default;
+TextBatchBuilder::~TextBatchBuilder() = default;
 
-void TextRows::set(size_t column, size_t row, std::string_view text) {
+void TextBatchBuilder::set(size_t column, size_t row, std::string_view text) {
   duckdb::Vector& vector = chunk_->data[column];
   duckdb::FlatVector::GetDataMutable<duckdb::string_t>(vector)[row] =
       duckdb::string_t(text.data(), static_cast<uint32_t>(text.size()));
   duckdb::FlatVector::ValidityMutable(vector).SetValid(row);
 }
 
-void TextRows::set_null(size_t column, size_t row) {
+void TextBatchBuilder::set_null(size_t column, size_t row) {
   duckdb::FlatVector::SetNull(chunk_->data[column], row, true);
 }
 
-Batch TextRows::batch(size_t rows) {
+Batch TextBatchBuilder::batch(size_t rows) {
   chunk_->SetChildCardinality(rows);
   return Batch(*chunk_);
 }
 
-std::optional<ValueRows::Type> ValueRows::type_of(std::string_view name) {
+std::optional<TypedBatchBuilder::Type> TypedBatchBuilder::type_of(std::string_view name) {
   constexpr std::pair<std::string_view, Type> kTypes[] = {
       {"BOOLEAN", Type::kBoolean}, {"INTEGER", Type::kInteger},     {"BIGINT", Type::kBigint},
       {"DOUBLE", Type::kDouble},   {"TIMESTAMP", Type::kTimestamp}, {"VARCHAR", Type::kVarchar}};
@@ -97,7 +97,7 @@ std::optional<ValueRows::Type> ValueRows::type_of(std::string_view name) {
   return std::nullopt;
 }
 
-ValueRows::ValueRows(const std::vector<Type>& types)
+TypedBatchBuilder::TypedBatchBuilder(const std::vector<Type>& types)
     : chunk_(std::make_unique<duckdb::DataChunk>()) {
   // Indexed by Type.
   constexpr duckdb::LogicalTypeId kIds[] = {
@@ -110,42 +110,42 @@ ValueRows::ValueRows(const std::vector<Type>& types)
   }
   chunk_->Initialize(duckdb::Allocator::DefaultAllocator(), logical);
 }
-ValueRows::~ValueRows() = default;
+TypedBatchBuilder::~TypedBatchBuilder() = default;
 
-void ValueRows::clear() {
+void TypedBatchBuilder::clear() {
   for (duckdb::Vector& vector : chunk_->data) {
     duckdb::FlatVector::ValidityMutable(vector).SetAllValid(kBatchRowsMax);
   }
 }
 
-void* ValueRows::values(size_t column) const {
+void* TypedBatchBuilder::values(size_t column) const {
   return duckdb::FlatVector::GetDataMutableUnsafe(chunk_->data[column]);
 }
 
-void ValueRows::set_text(size_t column, size_t row, std::string_view text) {
+void TypedBatchBuilder::set_text(size_t column, size_t row, std::string_view text) {
   static_cast<duckdb::string_t*>(values(column))[row] =
       duckdb::string_t(text.data(), static_cast<uint32_t>(text.size()));
 }
 
-void ValueRows::set_null(size_t column, size_t row) {
+void TypedBatchBuilder::set_null(size_t column, size_t row) {
   duckdb::FlatVector::SetNull(chunk_->data[column], row, true);
 }
 
-void ValueRows::set_valid(size_t column, size_t row) {
+void TypedBatchBuilder::set_valid(size_t column, size_t row) {
   duckdb::FlatVector::ValidityMutable(chunk_->data[column]).SetValid(row);
 }
 
-Batch ValueRows::batch(size_t rows) {
+Batch TypedBatchBuilder::batch(size_t rows) {
   chunk_->SetChildCardinality(rows);
   return Batch(*chunk_);
 }
 
-NumberRows::NumberRows() : chunk_(std::make_unique<duckdb::DataChunk>()) {
+SequenceBatchBuilder::SequenceBatchBuilder() : chunk_(std::make_unique<duckdb::DataChunk>()) {
   chunk_->Initialize(duckdb::Allocator::DefaultAllocator(), {duckdb::LogicalType::BIGINT});
 }
-NumberRows::~NumberRows() = default;
+SequenceBatchBuilder::~SequenceBatchBuilder() = default;
 
-Batch NumberRows::batch(int64_t first, size_t rows) {
+Batch SequenceBatchBuilder::batch(int64_t first, size_t rows) {
   auto* numbers = duckdb::FlatVector::GetDataMutable<int64_t>(chunk_->data[0]);
   for (size_t row = 0; row < rows; ++row) {
     numbers[row] = first + static_cast<int64_t>(row);

@@ -3,7 +3,7 @@
 // also has the builders with which sources fill batches.
 //
 // A batch is valid only during the call that receives it, because its producer reuses the memory
-// afterwards. An operator that needs the rows later must copy them into Rows or GroupStates.
+// afterwards. An operator that needs the rows later must copy them into RowBuffer or GroupByState.
 #pragma once
 
 #include <cstdint>
@@ -51,10 +51,10 @@ class Batch {
 };
 
 // Builds batches in which all columns are VARCHAR.
-class TextRows {
+class TextBatchBuilder {
  public:
-  explicit TextRows(size_t columns);
-  ~TextRows();
+  explicit TextBatchBuilder(size_t columns);
+  ~TextBatchBuilder();
 
   // `text` must stay valid for as long as the batch is in use.
   void set(size_t column, size_t row, std::string_view text);
@@ -67,7 +67,7 @@ class TextRows {
 };
 
 // Builds batches of typed columns. The caller writes directly into the memory of each column.
-class ValueRows {
+class TypedBatchBuilder {
  public:
   // The C++ types of the values are bool, int32_t, int64_t, double and Time. Use set_text() for
   // strings.
@@ -75,8 +75,8 @@ class ValueRows {
   // Maps a SQL type name to a Type. Returns nullopt for unsupported types.
   [[nodiscard]] static std::optional<Type> type_of(std::string_view name);
 
-  explicit ValueRows(const std::vector<Type>& types);
-  ~ValueRows();
+  explicit TypedBatchBuilder(const std::vector<Type>& types);
+  ~TypedBatchBuilder();
 
   // Prepares for the next batch by marking all values as not NULL.
   void clear();
@@ -94,10 +94,10 @@ class ValueRows {
 };
 
 // Builds batches with one BIGINT column of consecutive numbers.
-class NumberRows {
+class SequenceBatchBuilder {
  public:
-  NumberRows();
-  ~NumberRows();
+  SequenceBatchBuilder();
+  ~SequenceBatchBuilder();
   [[nodiscard]] Batch batch(int64_t first, size_t rows);
 
  private:

@@ -11,9 +11,9 @@ namespace quorate::stream::kernel {
 
 namespace {
 
-class TextStream final : public duckdb::WriteStream {
+class StringWriteStream final : public duckdb::WriteStream {
  public:
-  explicit TextStream(std::string& out) : out_(out) {}
+  explicit StringWriteStream(std::string& out) : out_(out) {}
   void WriteData(duckdb::const_data_ptr_t bytes, duckdb::idx_t size) override {
     out_.append(duckdb::const_char_ptr_cast(bytes), size);
   }
@@ -22,9 +22,9 @@ class TextStream final : public duckdb::WriteStream {
   std::string& out_;
 };
 
-class ViewStream final : public duckdb::ReadStream {
+class StringReadStream final : public duckdb::ReadStream {
  public:
-  explicit ViewStream(std::string_view text) : text_(text) {}
+  explicit StringReadStream(std::string_view text) : text_(text) {}
   void ReadData(duckdb::data_ptr_t bytes, duckdb::idx_t size) override {
     if (size > text_.size()) {
       throw duckdb::SerializationException("the saved state is truncated");
@@ -51,7 +51,7 @@ void write_rows(const std::vector<const duckdb::ColumnDataCollection*>& rows, st
   }
   out.reserve(out.size() + bytes);
   Writer(out).varint(chunks);
-  TextStream stream(out);
+  StringWriteStream stream(out);
   for (const duckdb::ColumnDataCollection* const some : rows) {
     for (duckdb::DataChunk& chunk : some->Chunks()) {
       duckdb::BinarySerializer serializer(stream);
@@ -68,7 +68,7 @@ duckdb::unique_ptr<duckdb::ColumnDataCollection> from_bytes(
       duckdb::make_uniq<duckdb::ColumnDataCollection>(duckdb::Allocator::DefaultAllocator(), types);
   Reader reader(bytes);
   const uint64_t chunks = reader.varint();
-  ViewStream stream(reader.rest());
+  StringReadStream stream(reader.rest());
   for (uint64_t i = 0; i < chunks; ++i) {
     duckdb::BinaryDeserializer deserializer(stream);
     deserializer.Begin();

@@ -23,7 +23,7 @@
 #include "programs/stream/kernel/duckdb.h"
 #include "programs/stream/kernel/flink_expression.h"
 #include "programs/stream/kernel/flink_plan.h"
-#include "programs/stream/kernel/function_text.h"
+#include "programs/stream/kernel/function_statement.h"
 #include "programs/stream/kernel/guarded.h"
 #include "programs/stream/kernel/planner.h"
 #include "programs/stream/kernel/program_body.h"
@@ -37,33 +37,34 @@ namespace quorate::stream::kernel {
 // Moves the options, the key and the expressions of computed columns from `info` into `table`, so
 // that DuckDB creates only plain columns. Computed columns are evaluated by the source instead. If
 // DuckDB evaluated them inside each query, they could not serve as the table's event time.
-void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info, Table& table);
+void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info,
+                      ConnectorTable& table);
 
 // Parses the table options that name a column or a duration. If the table receives updates and
 // deletions, also adds the hidden column kDeleted. REQUIRES: `table.columns` has been filled from
 // the catalogue.
-void complete_declaration(duckdb::ClientContext& context, Table& table);
+void complete_declaration(duckdb::ClientContext& context, ConnectorTable& table);
 
 namespace {
 
 constexpr const char* kArrival = "_arrival";
 
 // The message metadata that a computed column can use besides the columns of its table.
-const std::vector<Column>& message_columns() {
-  static const std::vector<Column> columns = {{"_key", "VARCHAR"},
-                                              {"_timestamp", "TIMESTAMP"},
-                                              {"_headers", "MAP(VARCHAR, VARCHAR)"},
-                                              {"_partition", "BIGINT"},
-                                              {"_offset", "BIGINT"}};
+const std::vector<ColumnSpec>& message_columns() {
+  static const std::vector<ColumnSpec> columns = {{"_key", "VARCHAR"},
+                                                  {"_timestamp", "TIMESTAMP"},
+                                                  {"_headers", "MAP(VARCHAR, VARCHAR)"},
+                                                  {"_partition", "BIGINT"},
+                                                  {"_offset", "BIGINT"}};
   return columns;
 }
 
-bool has_option(const Table& table, const std::string& name, std::string_view value) {
+bool has_option(const ConnectorTable& table, const std::string& name, std::string_view value) {
   const auto found = table.options.find(name);
   return found != table.options.end() && found->second == value;
 }
 
-void take_key(duckdb::CreateTableInfo& info, Table& table) {
+void take_key(duckdb::CreateTableInfo& info, ConnectorTable& table) {
   table.is_changing =
       has_option(table, "format", "debezium") || has_option(table, "changes", "upsert");
   for (const auto& constraint : info.constraints) {
@@ -107,11 +108,11 @@ bool is_arrival(const duckdb::ParsedExpression& expression) {
 
 // Records in `table` which columns and which message metadata the expression uses.
 void note_inputs(const duckdb::ParsedExpression& expression, const duckdb::ColumnList& columns,
-                 Table& table) {
+                 ConnectorTable& table) {
   duckdb::ParsedExpressionIterator::VisitExpression<duckdb::ColumnRefExpression>(
       expression, [&](const duckdb::ColumnRefExpression& reference) {
         const duckdb::Identifier& name = reference.GetColumnName();
-        const auto is_named = [&name](const Column& column) { return name == column.name; };
+        const auto is_named = [&name](const ColumnSpec& column) { return name == column.name; };
         if (columns.ColumnExists(name)) {
           table.inputs.push_back(columns.GetColumn(name).Name().GetIdentifierName());
         } else if (name == kArrival) {
@@ -128,7 +129,7 @@ void note_inputs(const duckdb::ParsedExpression& expression, const duckdb::Colum
 // Returns the type of the most recently added computed column, by binding its expression over a row
 // of NULLs. Throws if the expression is not deterministic.
 duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::ColumnList& columns,
-                                 const Table& table) {
+                                 const ConnectorTable& table) {
   std::string row;
   const auto add = [&row](const std::string& name, const std::string& type) {
     row += (row.empty() ? "NULL::" : ", NULL::") + type + " AS " +
@@ -137,7 +138,7 @@ duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::C
   for (const auto& column : columns.Physical()) {
     add(column.Name().GetIdentifierName(), column.Type().ToString());
   }
-  for (const Column& column : table.message) {
+  for (const ColumnSpec& column : table.message) {
     add(column.name, column.type);
   }
   duckdb::Parser parser(context);
@@ -159,10 +160,10 @@ duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::C
 }
 
 duckdb::LogicalType take_computed(duckdb::ClientContext& context, const duckdb::ColumnList& columns,
-                                  const duckdb::ColumnDefinition& column, Table& table) {
+                                  const duckdb::ColumnDefinition& column, ConnectorTable& table) {
   const std::string name = column.Name().GetIdentifierName();
   if (std::any_of(message_columns().begin(), message_columns().end(),
-                  [&column](const Column& one) { return column.Name() == one.name; })) {
+                  [&column](const ColumnSpec& one) { return column.Name() == one.name; })) {
     throw duckdb::BinderException("this name is reserved for message metadata");
   }
   const duckdb::ParsedExpression& expression = column.GeneratedExpression();
@@ -187,7 +188,7 @@ duckdb::LogicalType take_computed(duckdb::ClientContext& context, const duckdb::
 }
 
 // Returns the name of the column that the option `watermark` refers to, or "" without the option.
-std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
+std::string event_time_of(duckdb::ClientContext& context, const ConnectorTable& table) {
   const auto watermark = table.options.find("watermark");
   if (watermark == table.options.end()) {
     return {};
@@ -212,9 +213,9 @@ std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
           }
         });
   }
-  const auto found =
-      std::find_if(table.columns.begin(), table.columns.end(),
-                   [&](const Column& column) { return duckdb::Identifier(column.name) == name; });
+  const auto found = std::find_if(
+      table.columns.begin(), table.columns.end(),
+      [&](const ColumnSpec& column) { return duckdb::Identifier(column.name) == name; });
   if (found == table.columns.end()) {
     throw duckdb::BinderException(
         "the option watermark of table %s must name one of its columns, for example "
@@ -232,7 +233,7 @@ std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
 }
 
 // Parses a duration option such as '1 hour', and returns microseconds, or 0 if it is not set.
-Time option_length(const Table& table, const std::string& option, bool is_event_time) {
+Time option_length(const ConnectorTable& table, const std::string& option, bool is_event_time) {
   const auto found = table.options.find(option);
   if (found == table.options.end()) {
     return 0;
@@ -250,7 +251,7 @@ Time option_length(const Table& table, const std::string& option, bool is_event_
 
 }  // namespace
 
-std::string with_computed(const Table& table, std::string from) {
+std::string with_computed(const ConnectorTable& table, std::string from) {
   for (const ComputedColumn& column : table.computed) {
     from = "(SELECT *, " + column.expression + " AS " +
            duckdb::SQLIdentifier::ToString(column.name) + " FROM " + from + ")";
@@ -258,7 +259,8 @@ std::string with_computed(const Table& table, std::string from) {
   return from;
 }
 
-void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info, Table& table) {
+void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info,
+                      ConnectorTable& table) {
   table.name = info.GetTableName().GetIdentifierName();
   for (const auto& [name, value] : info.options) {
     if (value->GetExpressionClass() != duckdb::ExpressionClass::CONSTANT) {
@@ -288,7 +290,7 @@ void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& i
   info.columns = std::move(plain);
 }
 
-void complete_declaration(duckdb::ClientContext& context, Table& table) {
+void complete_declaration(duckdb::ClientContext& context, ConnectorTable& table) {
   table.event_time = event_time_of(context, table);
   table.keep = option_length(table, "keep", true);
   table.state_ttl = option_length(table, "state_ttl", true);
@@ -429,7 +431,7 @@ duckdb::QueryNode* query_in(duckdb::SQLStatement& statement) {
   }
 }
 
-void check_target(const Table& target) {
+void check_target(const ConnectorTable& target) {
   if (target.is_companion) {
     throw duckdb::BinderException(
         "%s gets the late rows or skipped lines of another table, so it is read-only", target.name);
@@ -454,7 +456,7 @@ bool may_round(const duckdb::LogicalType& source, const JsonShape& target) {
 // Returns a SQL expression that casts `value` to the type of the column, and fails if the cast
 // changes the number.
 std::string exact_cast(const std::string& value, const duckdb::LogicalType& type,
-                       const Column& column) {
+                       const ColumnSpec& column) {
   const std::string cast = value + "::" + column.type;
   const std::string number = type.id() == duckdb::LogicalTypeId::VARCHAR ? "::DOUBLE" : "";
   const std::string advice = " does not fit the column " + column.name + ", which is a " +
@@ -463,19 +465,19 @@ std::string exact_cast(const std::string& value, const duckdb::LogicalType& type
          " || " + duckdb::Value(advice).ToSQLString() + ") ELSE " + cast + " END";
 }
 
-// PlanCheck: an optimizer hook that inspects the plan of each statement that DuckDB is about to
+// An optimizer hook that inspects the plan of each statement that DuckDB is about to
 // run. Without the hook, we would have to plan the statement a second time to see its plan. That
 // would open its input files twice, but a pipe can only be read once.
-struct PlanCheck final : duckdb::OptimizerExtensionInfo {
+struct PlanInspectionHook final : duckdb::OptimizerExtensionInfo {
   using Check = std::function<void(const duckdb::LogicalOperator&)>;
-  explicit PlanCheck(Check function) : check(std::move(function)) {}
+  explicit PlanInspectionHook(Check function) : check(std::move(function)) {}
 
   static void add_to(duckdb::DuckDB& database, Check check) {
     duckdb::OptimizerExtension extension;
-    extension.optimizer_info = duckdb::make_shared_ptr<PlanCheck>(std::move(check));
+    extension.optimizer_info = duckdb::make_shared_ptr<PlanInspectionHook>(std::move(check));
     extension.pre_optimize_function = [](duckdb::OptimizerExtensionInput& input,
                                          duckdb::unique_ptr<duckdb::LogicalOperator>& plan) {
-      static_cast<PlanCheck&>(*input.info).check(*plan);
+      static_cast<PlanInspectionHook&>(*input.info).check(*plan);
     };
     duckdb::OptimizerExtension::Register(duckdb::DBConfig::GetConfig(*database.instance),
                                          std::move(extension));
@@ -493,9 +495,9 @@ struct Engine::Body {
 
   duckdb::unique_ptr<duckdb::LogicalOperator> plan(duckdb::unique_ptr<duckdb::SQLStatement> query,
                                                    Plan* result);
-  const duckdb::CatalogEntry& look_up(Table& table);
-  const Table* stream_named(const duckdb::QualifiedName& name);
-  const Table* stream_in(const duckdb::LogicalOperator& plan) const;
+  const duckdb::CatalogEntry& look_up(ConnectorTable& table);
+  const ConnectorTable* stream_named(const duckdb::QualifiedName& name);
+  const ConnectorTable* stream_in(const duckdb::LogicalOperator& plan) const;
   void check_ordinary(const duckdb::LogicalOperator& plan) const;
   void execute(duckdb::unique_ptr<duckdb::SQLStatement> statement);
   Statement read(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
@@ -503,13 +505,13 @@ struct Engine::Body {
   void plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
                   const std::set<std::string>& live);
   FlinkQuery plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
-  std::optional<Time> watermark_delay(const Table& table);
+  std::optional<Time> watermark_delay(const ConnectorTable& table);
   void create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   void create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   std::vector<Statement> create_view(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
-  void describe_view(Table& view, const Plan& plan);
+  void describe_view(ConnectorTable& view, const Plan& plan);
   duckdb::ColumnList columns_of(duckdb::unique_ptr<duckdb::SQLStatement> query);
-  void forbid_rounding(duckdb::InsertQueryNode& insert, const Table& target);
+  void forbid_rounding(duckdb::InsertQueryNode& insert, const ConnectorTable& target);
   void rewrite_temporal_joins(duckdb::QueryNode& query);
   void rewrite_temporal_join(duckdb::JoinRef& join);
   void keep(const duckdb::CatalogEntry& table);
@@ -517,14 +519,15 @@ struct Engine::Body {
   void check_kept();
   void check_new_dialect() const;
   void add_companion(const std::string& name, const std::string& definition);
-  std::shared_ptr<Query> make_query(const duckdb::vector<duckdb::LogicalType>& columns,
-                                    const std::string& sql);
-  std::vector<Node> plan_connector(const std::vector<Column>& columns, const std::string& sql);
+  std::shared_ptr<WindowQuery> make_query(const duckdb::vector<duckdb::LogicalType>& columns,
+                                          const std::string& sql);
+  std::vector<PlanNode> plan_connector(const std::vector<ColumnSpec>& columns,
+                                       const std::string& sql);
 
   duckdb::DuckDB database;
   duckdb::Connection connection;
   std::string optimizers_off;
-  std::map<std::string, Table> tables;
+  std::map<std::string, ConnectorTable> tables;
   std::map<std::string, std::vector<bool>> used;
   // The catalogue entries of all streams, and of every ordinary table that a query reads. Plans
   // point to these entries, so the script must not drop or replace the tables.
@@ -532,7 +535,7 @@ struct Engine::Body {
   // Set while execute() runs a statement directly in DuckDB. Such a statement must not use a
   // stream.
   bool is_ordinary = false;
-  std::function<bool(const Table&)> will_end = [](const Table&) { return false; };
+  std::function<bool(const ConnectorTable&)> will_end = [](const ConnectorTable&) { return false; };
   Planner::SourceProperties inherited;  // what the last query's result inherits from its sources
   std::set<std::string> live_views;     // the materialized views over unbounded tables
   size_t macro_copies = 0;
@@ -564,8 +567,8 @@ Result<std::unique_ptr<Engine>> Engine::open() {
     let_the_clock_run(body->connection);
     add_window_functions(body->connection);
     run(body->connection, kGapFill);
-    PlanCheck::add_to(body->database,
-                      [&owner = *body](const auto& plan) { owner.check_ordinary(plan); });
+    PlanInspectionHook::add_to(body->database,
+                               [&owner = *body](const auto& plan) { owner.check_ordinary(plan); });
   }));
   return std::unique_ptr<Engine>(new Engine(std::move(body)));
 }
@@ -608,7 +611,7 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
 
 // Finds `table` by name in DuckDB's catalogue, and fills in its id, its columns and the JSON
 // structure (JsonShape) of each column.
-const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
+const duckdb::CatalogEntry& Engine::Body::look_up(ConnectorTable& table) {
   const duckdb::TableCatalogEntry* entry = nullptr;
   connection.context->RunFunctionInTransaction([&] {
     entry = &duckdb::Catalog::GetEntry<duckdb::TableCatalogEntry>(*connection.context,
@@ -632,7 +635,7 @@ void Engine::Body::add_companion(const std::string& name, const std::string& def
   const bool replaces = known != tables.end() && known->second.is_companion;
   run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
                       duckdb::SQLIdentifier::ToString(name) + definition);
-  Table companion;
+  ConnectorTable companion;
   companion.name = name;
   companion.is_companion = true;
   keep(look_up(companion));
@@ -654,7 +657,7 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
   }
   try {
     plan_query(parsed->Copy(), statement, live);
-  } catch (const NotStreamable& obstacle) {
+  } catch (const NotStreamableError& obstacle) {
     // The query cannot run incrementally. Plan it again as if all inputs were bounded, so that it
     // runs once when they end.
     statement.plan = {};
@@ -688,7 +691,7 @@ FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement>
   }
 }
 
-std::optional<Time> Engine::Body::watermark_delay(const Table& table) {
+std::optional<Time> Engine::Body::watermark_delay(const ConnectorTable& table) {
   auto parsed = connection.ExtractStatements("SELECT " + table.options.at("watermark") + " FROM " +
                                              duckdb::SQLIdentifier::ToString(table.name));
   const auto plan = this->plan(std::move(parsed[0]), nullptr);
@@ -704,7 +707,8 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
                               const std::set<std::string>& live) {
   auto plan = this->plan(std::move(parsed), &statement.plan);
   if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
-    const Table* const target = find_stream(tables, plan->Cast<duckdb::LogicalInsert>().table);
+    const ConnectorTable* const target =
+        find_stream(tables, plan->Cast<duckdb::LogicalInsert>().table);
     if (target != nullptr) {  // The target may be an ordinary table, in an EXPLAIN of an INSERT.
       check_target(*target);
       statement.target = target->name;
@@ -743,7 +747,7 @@ duckdb::ColumnList Engine::Body::columns_of(duckdb::unique_ptr<duckdb::SQLStatem
 
 // INSERT casts each value to the type of its column, which silently rounds 1.6 to the integer 2.
 // This function wraps the INSERT's query in a SELECT that raises an error for such a value.
-void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Table& target) {
+void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const ConnectorTable& target) {
   if (insert.select_statement == nullptr || insert.GetValuesList()) {
     return;
   }
@@ -808,7 +812,8 @@ void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
     return;
   }
   auto& right = join.right->Cast<duckdb::BaseTableRef>();
-  const Table* const table = right.at_clause ? stream_named(right.GetQualifiedName()) : nullptr;
+  const ConnectorTable* const table =
+      right.at_clause ? stream_named(right.GetQualifiedName()) : nullptr;
   if (table == nullptr) {
     return;
   }
@@ -832,8 +837,8 @@ void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
 }
 
 // Returns the stream with this name, or null.
-const Table* Engine::Body::stream_named(const duckdb::QualifiedName& name) {
-  const Table* stream = nullptr;
+const ConnectorTable* Engine::Body::stream_named(const duckdb::QualifiedName& name) {
+  const ConnectorTable* stream = nullptr;
   connection.context->RunFunctionInTransaction([&] {
     const auto entry =
         duckdb::Catalog::GetEntry(*connection.context, {duckdb::CatalogType::TABLE_ENTRY, name},
@@ -844,8 +849,8 @@ const Table* Engine::Body::stream_named(const duckdb::QualifiedName& name) {
 }
 
 // Returns any stream that the plan reads or writes, or null.
-const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const {
-  const Table* stream = nullptr;
+const ConnectorTable* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const {
+  const ConnectorTable* stream = nullptr;
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
     const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
     stream = table ? find_stream(tables, *table) : nullptr;
@@ -863,7 +868,8 @@ const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const 
 // starts. Such a statement would see the stream as empty, and rows written to the stream would be
 // lost.
 void Engine::Body::check_ordinary(const duckdb::LogicalOperator& plan) const {
-  if (const Table* const stream = is_ordinary ? stream_in(plan) : nullptr; stream != nullptr) {
+  if (const ConnectorTable* const stream = is_ordinary ? stream_in(plan) : nullptr;
+      stream != nullptr) {
     throw duckdb::BinderException(
         "%s is a stream: it can only be used in SELECT, in CREATE VIEW, and in an INSERT INTO a "
         "table that has a connector",
@@ -955,12 +961,12 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
   const duckdb::QualifiedName name = info.GetQualifiedName();
   const bool has_rows = info.Cast<duckdb::CreateTableInfo>().query != nullptr;
   statement.kind = Statement::Kind::kTable;
-  Table& table = statement.table;
+  ConnectorTable& table = statement.table;
   take_declaration(*connection.context, info.Cast<duckdb::CreateTableInfo>(), table);
   // The tables in `kept` must not be dropped. To allow CREATE OR REPLACE of a stream, remove the
   // old stream from that list, together with its tables of late rows and skipped lines.
   std::erase_if(kept, [&](const auto& each) {
-    const Table* const stream = find_stream(tables, *each.first);
+    const ConnectorTable* const stream = find_stream(tables, *each.first);
     return stream != nullptr &&
            (stream->name == table.name || stream->name == late_table(table.name) ||
             stream->name == skipped_table(table.name));
@@ -1012,7 +1018,7 @@ std::vector<Statement> Engine::Body::create_view(duckdb::unique_ptr<duckdb::SQLS
   return {std::move(table), std::move(query)};
 }
 
-void Engine::Body::describe_view(Table& view, const Plan& plan) {
+void Engine::Body::describe_view(ConnectorTable& view, const Plan& plan) {
   view.is_view = true;
   if (inherited.event_time) {
     view.event_time = view.columns[*inherited.event_time].name;
@@ -1038,7 +1044,7 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
     case duckdb::StatementType::CREATE_STATEMENT: create(std::move(parsed), statement); break;
     case duckdb::StatementType::INSERT_STATEMENT: {
       auto& insert = *parsed->Cast<duckdb::InsertStatement>().node;
-      if (const Table* const target = stream_named(insert.qualified_name)) {
+      if (const ConnectorTable* const target = stream_named(insert.qualified_name)) {
         forbid_rounding(insert, *target);
         read_query(std::move(parsed), statement);
       } else {
@@ -1071,7 +1077,7 @@ void Engine::translate_for_flink() { body_->is_for_flink = true; }
 
 bool Engine::has_stopped_checking() const { return body_->is_blind; }
 
-void Engine::know_ends(std::function<bool(const Table&)> will_end) {
+void Engine::know_ends(std::function<bool(const ConnectorTable&)> will_end) {
   body_->will_end = std::move(will_end);
 }
 
@@ -1094,7 +1100,7 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
   std::string text(script);
   size_t begin = 0;
   try {
-    auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionText>();
+    auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionStatement>();
     mark_materialized_views(text);
     mark_temporal_joins(text);
     auto parsed = parse_script(body_->connection, text);
@@ -1142,7 +1148,7 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
   return statements;
 }
 
-Status Engine::write_files(const RowFiles& files, const Produce& rows) {
+Status Engine::write_files(const RowFileWriter& files, const BatchProducer& rows) {
   return copy_rows(body_->database, files, rows);
 }
 
@@ -1154,13 +1160,13 @@ std::vector<bool> Engine::used_columns(const std::string& table) const {
   return found->second;
 }
 
-std::vector<Node> Engine::Body::plan_connector(const std::vector<Column>& columns,
-                                               const std::string& sql) {
-  Table table;
+std::vector<PlanNode> Engine::Body::plan_connector(const std::vector<ColumnSpec>& columns,
+                                                   const std::string& sql) {
+  ConnectorTable table;
   table.name = kConnectorTable;
   table.columns = columns;
   std::string list;
-  for (const Column& column : columns) {
+  for (const ColumnSpec& column : columns) {
     if (!list.empty()) {
       list += ", ";
     }
@@ -1170,12 +1176,12 @@ std::vector<Node> Engine::Body::plan_connector(const std::vector<Column>& column
   // until forget() runs.
   run(connection, "CREATE TEMP TABLE " + table.name + "(" + list + ")");
   const auto forget = [&] { run(connection, "DROP TABLE temp." + table.name); };
-  std::vector<Node> nodes;
+  std::vector<PlanNode> nodes;
   try {
     look_up(table);
     auto parsed = connection.ExtractStatements(sql);
     auto plan = this->plan(std::move(parsed[0]), nullptr);
-    const std::map<std::string, Table> connector_tables = {{table.name, table}};
+    const std::map<std::string, ConnectorTable> connector_tables = {{table.name, table}};
     std::map<std::string, std::vector<bool>> ignored;
     nodes = Planner(connection, connector_tables, ignored, {}, nullptr).run(std::move(plan));
   } catch (...) {
@@ -1186,23 +1192,23 @@ std::vector<Node> Engine::Body::plan_connector(const std::vector<Column>& column
   return nodes;
 }
 
-std::shared_ptr<Query> Engine::Body::make_query(const duckdb::vector<duckdb::LogicalType>& columns,
-                                                const std::string& sql) {
-  std::vector<Column> named;
+std::shared_ptr<WindowQuery> Engine::Body::make_query(
+    const duckdb::vector<duckdb::LogicalType>& columns, const std::string& sql) {
+  std::vector<ColumnSpec> named;
   for (const auto& type : columns) {
     named.push_back({"c" + std::to_string(named.size()), type.ToString()});
   }
   return plan_connector(named, sql).back().query;
 }
 
-Result<FilterProjectChain> Engine::compile(const std::vector<Column>& columns,
+Result<FilterProjectChain> Engine::compile(const std::vector<ColumnSpec>& columns,
                                            const std::string& sql) {
   std::vector<std::shared_ptr<FilterProject>> maps;
   RETURN_IF_ERROR(guarded([&] {
-    for (const Node& node : body_->plan_connector(columns, sql)) {
-      if (node.kind == Node::Kind::kMap) {
+    for (const PlanNode& node : body_->plan_connector(columns, sql)) {
+      if (node.kind == PlanNode::Kind::kMap) {
         maps.push_back(node.map);
-      } else if (node.kind != Node::Kind::kSource) {
+      } else if (node.kind != PlanNode::Kind::kSource) {
         throw duckdb::BinderException("the expression must depend on a single row only");
       }
     }

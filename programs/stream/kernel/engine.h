@@ -14,7 +14,7 @@
 #include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/functions.h"
 #include "programs/stream/kernel/plan.h"
-#include "programs/stream/kernel/row_files.h"
+#include "programs/stream/kernel/row_file_writer.h"
 
 namespace quorate::stream::kernel {
 
@@ -29,9 +29,9 @@ struct ComputedColumn {
 };
 
 // A table that has a connector, declared by CREATE TABLE ... WITH (...).
-struct Table {
+struct ConnectorTable {
   std::string name;
-  std::vector<Column> columns;
+  std::vector<ColumnSpec> columns;
   std::vector<JsonShape> shapes;  // one per column
   std::map<std::string, std::string> options;
   std::string event_time;  // the column that the option `watermark` names
@@ -57,14 +57,14 @@ struct Table {
 
   std::vector<ComputedColumn> computed;
   std::vector<std::string> inputs;  // the columns that the expressions in `computed` use
-  std::vector<Column> message;      // the message metadata that those expressions use, such as _key
+  std::vector<ColumnSpec> message;  // the message metadata that those expressions use, such as _key
   // The column declared AS (_arrival), which holds the time when a row was read. It is not listed
   // in `computed`. Empty if there is none.
   std::string arrival;
 };
 
 // Returns a subquery with the columns of `from`, followed by the table's computed columns.
-[[nodiscard]] std::string with_computed(const Table& table, std::string from);
+[[nodiscard]] std::string with_computed(const ConnectorTable& table, std::string from);
 
 // Each table T with an event time has a companion table T_late, which receives the rows of T that
 // arrived after their window had closed.
@@ -91,7 +91,7 @@ struct Statement {
     kOther,     // views, macros, types, settings: already executed by Engine::read()
   };
   Kind kind = Kind::kOther;
-  Table table;
+  ConnectorTable table;
   std::string target;  // the table that an INSERT writes to
   std::string text;    // the statement as written in the script
   std::string place;   // its position, for runtime errors: job.sql:5:1
@@ -140,7 +140,7 @@ class Engine {
   // Tells the planner which tables are bounded, that is, have an end that a query can wait for. A
   // query over bounded tables emits only its final result, instead of updates along the way. By
   // default, all tables are unbounded. Call it before read().
-  void know_ends(std::function<bool(const Table&)> will_end);
+  void know_ends(std::function<bool(const ConnectorTable&)> will_end);
   // Returns the setting memory_limit: the maximum size of all state, in bytes.
   [[nodiscard]] uint64_t memory_limit() const;
 
@@ -149,14 +149,14 @@ class Engine {
   [[nodiscard]] Result<std::vector<Statement>> read(std::string_view name, std::string_view script);
 
   // Writes the batches that `rows` produces. Creates no file if there are no rows.
-  [[nodiscard]] Status write_files(const RowFiles& files, const Produce& rows);
+  [[nodiscard]] Status write_files(const RowFileWriter& files, const BatchProducer& rows);
 
   // Returns for each column of the table whether any query uses it.
   [[nodiscard]] std::vector<bool> used_columns(const std::string& table) const;
 
   // Compiles a row-by-row query, which connectors use to decode and encode rows. `sql` must select
   // from the temporary table `edge`, which has the given columns.
-  [[nodiscard]] Result<FilterProjectChain> compile(const std::vector<Column>& columns,
+  [[nodiscard]] Result<FilterProjectChain> compile(const std::vector<ColumnSpec>& columns,
                                                    const std::string& sql);
 
  private:

@@ -11,7 +11,7 @@ namespace quorate::stream::kernel {
 namespace {
 
 // A DuckDB function, and a Flink expression that computes the same result.
-struct FlinkFunction {
+struct FlinkFunctionMapping {
   std::string_view name;
   // The supported signatures, separated by spaces, with one letter per argument type (see
   // letter_of()). For example, "ii" stands for two integers.
@@ -28,7 +28,7 @@ constexpr std::string_view kFlinkMillis =
 // Integer overflow is an error in DuckDB, but wraps around in Flink. So integer arithmetic is done
 // in DECIMAL, and the result is cast to a string and then to an integer: only the cast from a
 // string fails on overflow. TRIM keeps Flink's optimizer from merging the two casts.
-constexpr FlinkFunction kFlinkFunctions[] = {
+constexpr FlinkFunctionMapping kFlinkFunctions[] = {
     {"+", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) + $2 AS STRING))"},
     {"-", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) - $2 AS STRING))"},
     {"-", "i", "TRIM(CAST(- CAST($1 AS DECIMAL(19, 0)) AS STRING))"},
@@ -70,7 +70,7 @@ constexpr FlinkFunction kFlinkFunctions[] = {
 // scale.
 constexpr uint8_t kFlinkScaleMax = 6;
 
-// Returns the letter that stands for `type` in signatures such as FlinkFunction::overloads.
+// Returns the letter that stands for `type` in signatures such as FlinkFunctionMapping::overloads.
 char letter_of(const duckdb::LogicalType& type) {
   using enum duckdb::LogicalTypeId;
   switch (type.id()) {
@@ -133,7 +133,7 @@ std::string checked_decimal(const std::string& value, const std::string& estimat
                      flink_type_of(type));
 }
 
-std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkNames& names) {
+std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkColumnNamer& names) {
   const duckdb::Expression& child = duckdb::BoundCastExpression::Child(cast);
   const duckdb::LogicalType& type = cast.GetReturnType();
   const std::string letters = {letter_of(child.GetReturnType()), letter_of(type)};
@@ -166,7 +166,7 @@ std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkN
   return checked_decimal(value, "CAST(" + value + " AS DOUBLE)", type);
 }
 
-std::string flink_operand(const duckdb::Expression& operand, const FlinkNames& names) {
+std::string flink_operand(const duckdb::Expression& operand, const FlinkColumnNamer& names) {
   const std::string value = flink_value(operand, names);
   if (letter_of(operand.GetReturnType()) == 'd') {
     return flink_comparable(value);
@@ -175,7 +175,7 @@ std::string flink_operand(const duckdb::Expression& operand, const FlinkNames& n
 }
 
 std::string flink_comparison(duckdb::ExpressionType type, const duckdb::Expression& left,
-                             const duckdb::Expression& right, const FlinkNames& names) {
+                             const duckdb::Expression& right, const FlinkColumnNamer& names) {
   // DuckDB orders strings by UTF-8 bytes, but Flink by UTF-16 code units. To get DuckDB's order,
   // compare their hex encodings.
   const std::string sign = duckdb::ExpressionTypeToOperator(type);
@@ -206,7 +206,7 @@ Time floor_length(const std::string& name, const duckdb::BoundFunctionExpression
   return unit->second * 1'000'000;
 }
 
-std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkNames& names) {
+std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkColumnNamer& names) {
   const std::string name = call.Function().GetName().GetIdentifierName();
   const auto& children = call.GetChildren();
   if (const Time length = floor_length(name, call); length > 0) {
@@ -227,7 +227,7 @@ std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkN
   const duckdb::LogicalType& type = call.GetReturnType();
   const bool is_exact = type.id() != duckdb::LogicalTypeId::DECIMAL ||
                         duckdb::DecimalType::GetScale(type) <= kFlinkScaleMax;
-  for (const FlinkFunction& known : kFlinkFunctions) {
+  for (const FlinkFunctionMapping& known : kFlinkFunctions) {
     if (known.name != name || !is_exact ||
         (" " + std::string(known.overloads) + " ").find(" " + letters + " ") == std::string::npos) {
       continue;
@@ -253,7 +253,8 @@ std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkN
                                     : ""));
 }
 
-std::string flink_function(const duckdb::BoundFunctionExpression& call, const FlinkNames& names) {
+std::string flink_function(const duckdb::BoundFunctionExpression& call,
+                           const FlinkColumnNamer& names) {
   using Between = duckdb::BoundBetweenExpression;
   using Comparison = duckdb::BoundComparisonExpression;
   if (duckdb::BoundCastExpression::IsCast(call)) {
@@ -275,7 +276,7 @@ std::string flink_function(const duckdb::BoundFunctionExpression& call, const Fl
          ")";
 }
 
-std::string flink_operator(const duckdb::Expression& expression, const FlinkNames& names) {
+std::string flink_operator(const duckdb::Expression& expression, const FlinkColumnNamer& names) {
   using enum duckdb::ExpressionType;
   const bool compares = expression.GetExpressionType() == COMPARE_IN ||
                         expression.GetExpressionType() == COMPARE_NOT_IN;
@@ -313,7 +314,7 @@ void refuse_for_flink(const std::string& feature) {
   throw duckdb::BinderException("%s", flink_lacks(feature));
 }
 
-std::string flink_value(const duckdb::Expression& expression, const FlinkNames& names) {
+std::string flink_value(const duckdb::Expression& expression, const FlinkColumnNamer& names) {
   switch (expression.GetExpressionClass()) {
     case duckdb::ExpressionClass::BOUND_COLUMN_REF:
       return names(expression.Cast<duckdb::BoundColumnRefExpression>().Binding());

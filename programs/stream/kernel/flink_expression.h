@@ -19,9 +19,9 @@ namespace quorate::stream::kernel {
 [[noreturn]] void refuse_for_flink(const std::string& feature);
 
 // Returns the name that a column of the plan has in Flink.
-using FlinkNames = std::function<std::string(const duckdb::ColumnBinding&)>;
+using FlinkColumnNamer = std::function<std::string(const duckdb::ColumnBinding&)>;
 [[nodiscard]] std::string flink_value(const duckdb::Expression& expression,
-                                      const FlinkNames& names);
+                                      const FlinkColumnNamer& names);
 [[nodiscard]] std::string flink_constant(const duckdb::Value& value);
 // Returns SQL that normalizes a DOUBLE for use in comparisons and keys. It turns -0 into 0, because
 // Flink would put them into different groups. It fails the job on NaN, which Flink cannot order.

@@ -291,11 +291,11 @@ std::string unboxed(const std::string& text, const std::string& type) {
   return "CAST(SUBSTRING(NULLIF(" + text + ", ''), 2) AS " + type + ")";
 }
 
-// FlinkOver: translates a call of a window function (OVER). It appends one or more fields to the
+// Translates a call of a window function (OVER). It appends one or more fields to the
 // relation, and the last of them holds the function's result.
-class FlinkOver {
+class FlinkOverTranslator {
  public:
-  FlinkOver(FlinkRelation& rows, const duckdb::BoundWindowExpression& call)
+  FlinkOverTranslator(FlinkRelation& rows, const duckdb::BoundWindowExpression& call)
       : rows_(rows),
         call_(call),
         partitions_(keys_in(rows, call.Partitions())),
@@ -448,9 +448,9 @@ class FlinkOver {
   std::vector<FlinkRelation::SortField> orders_;
 };
 
-// FlinkTable: the precomputed result of a subplan that reads no stream. The `name` of each field
+// The precomputed result of a subplan that reads no stream. The `name` of each field
 // holds a SQL literal instead of a column name.
-struct FlinkTable {
+struct FlinkConstantTable {
   FlinkFields nulls;
   std::vector<FlinkFields> rows;
 
@@ -470,7 +470,7 @@ struct FlinkTable {
 
 class FlinkPlanner {
  public:
-  FlinkPlanner(duckdb::Connection& connection, const std::map<std::string, Table>& tables)
+  FlinkPlanner(duckdb::Connection& connection, const std::map<std::string, ConnectorTable>& tables)
       : connection_(connection), tables_(tables) {}
 
   FlinkQuery run(duckdb::LogicalOperator& plan) {
@@ -507,13 +507,13 @@ class FlinkPlanner {
   [[nodiscard]] const duckdb::LogicalOperator* consumer() const;
   // Lets DuckDB execute the subplan `clause`, which must not read a stream. Each result row has the
   // columns of `clause`, followed by the values of the expressions `keys`.
-  FlinkTable evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys);
+  FlinkConstantTable evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys);
   FlinkRelation values(duckdb::LogicalOperator& clause);
   FlinkRelation look_up(duckdb::LogicalOperator& clause, size_t side);
 
   duckdb::Connection& connection_;
-  const std::map<std::string, Table>& tables_;
-  FlinkScope scope_;
+  const std::map<std::string, ConnectorTable>& tables_;
+  FlinkQueryContext scope_;
   std::vector<duckdb::LogicalOperator*> path_;  // the ancestors of the current clause
   // For each enclosing correlated subquery, the values that it takes from the outer rows.
   std::vector<FlinkRelation> outer_;
@@ -527,7 +527,7 @@ FlinkRelation FlinkPlanner::input_of(duckdb::LogicalOperator& clause, size_t num
 }
 
 std::string FlinkPlanner::sources_of(const duckdb::LogicalOperator& clause) const {
-  const Table* const table = stream_of(clause, tables_);
+  const ConnectorTable* const table = stream_of(clause, tables_);
   std::string names = table ? table->name : "";
   for (const auto& child : clause.children) {
     const std::string more = sources_of(*child);
@@ -603,7 +603,7 @@ FlinkRelation FlinkPlanner::choose(duckdb::LogicalOperator& clause) {
 }
 
 FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& clause) {
-  const Table* const table = stream_of(clause, tables_);
+  const ConnectorTable* const table = stream_of(clause, tables_);
   if (table == nullptr || table->is_companion || table->is_view) {
     refuse_for_flink(
         "the table " +
@@ -618,7 +618,7 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& clause) {
       (void)rows.add("0", "INT");
       continue;
     }
-    const Column& column = table->columns[index.GetPrimaryIndex()];
+    const ColumnSpec& column = table->columns[index.GetPrimaryIndex()];
     (void)rows.add(flink_name(column.name + kFlinkValueSuffix), flink_type_of(clause.types[i]));
     if (column.name == table->event_time && !table->is_changing) {
       rows.fields.back().rowtime = flink_name(kFlinkRowtime);
@@ -802,7 +802,7 @@ FlinkRelation FlinkPlanner::window_function(duckdb::LogicalOperator& clause) {
   const int64_t rank_max = rank_limit(clause, path_).value_or(kFlinkAllRows);
   for (const auto& call : clause.expressions) {
     const ptrdiff_t count = std::ssize(rows.fields);
-    FlinkOver(rows, call->Cast<duckdb::BoundWindowExpression>())
+    FlinkOverTranslator(rows, call->Cast<duckdb::BoundWindowExpression>())
         .add(std::clamp<int64_t>(rank_max, 1, kFlinkAllRows));
     rows.fields.erase(rows.fields.begin() + count, rows.fields.end() - 1);
     rows.flush();
@@ -943,11 +943,10 @@ FlinkRelation FlinkPlanner::outer_values() {
 
 // Derives lower and upper bounds for the difference between the event times of the two inputs from
 // the join conditions. Returns nullopt unless both bounds exist.
-std::optional<FlinkRelation::Interval> interval_in(const duckdb::LogicalComparisonJoin& join,
-                                                   const FlinkFields& left,
-                                                   const FlinkFields& right) {
+std::optional<FlinkRelation::IntervalJoinBounds> interval_in(
+    const duckdb::LogicalComparisonJoin& join, const FlinkFields& left, const FlinkFields& right) {
   using enum duckdb::ExpressionType;
-  std::map<std::pair<size_t, size_t>, FlinkRelation::Interval> found;
+  std::map<std::pair<size_t, size_t>, FlinkRelation::IntervalJoinBounds> found;
   for (const duckdb::JoinCondition& condition : join.conditions) {
     const auto first = condition.IsComparison() ? shift_of(condition.GetLHS()) : std::nullopt;
     const auto second = first ? shift_of(condition.GetRHS()) : std::nullopt;
@@ -956,7 +955,8 @@ std::optional<FlinkRelation::Interval> interval_in(const duckdb::LogicalComparis
     }
     const size_t l = index_in(left, first->column);
     const size_t r = index_in(right, second->column);
-    auto& known = found.emplace(std::pair(l, r), FlinkRelation::Interval{l, r}).first->second;
+    auto& known =
+        found.emplace(std::pair(l, r), FlinkRelation::IntervalJoinBounds{l, r}).first->second;
     const Time distance = first->length + left[l].offset - second->length - right[r].offset;
     const duckdb::ExpressionType type = condition.GetComparisonType();
     if (type == COMPARE_EQUAL || type == COMPARE_LESSTHAN || type == COMPARE_LESSTHANOREQUALTO) {
@@ -1107,8 +1107,8 @@ bool FlinkPlanner::is_fixed(const duckdb::LogicalOperator& clause) const {
          std::ranges::all_of(clause.children, [this](const auto& one) { return is_fixed(*one); });
 }
 
-FlinkTable FlinkPlanner::evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys) {
-  FlinkTable table;
+FlinkConstantTable FlinkPlanner::evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys) {
+  FlinkConstantTable table;
   FlinkExpressions columns;
   for (const duckdb::ColumnBinding& column : clause.GetColumnBindings()) {
     const duckdb::LogicalType& type = clause.types[columns.size()];
@@ -1145,7 +1145,7 @@ FlinkTable FlinkPlanner::evaluate(duckdb::LogicalOperator& clause, FlinkExpressi
 }
 
 FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& clause) {
-  const FlinkTable table = evaluate(clause, {});
+  const FlinkConstantTable table = evaluate(clause, {});
   std::string numbers = "(1)";
   for (size_t number = 2; number <= table.rows.size(); ++number) {
     numbers += ", (" + std::to_string(number) + ")";
@@ -1189,7 +1189,7 @@ FlinkRelation FlinkPlanner::look_up(duckdb::LogicalOperator& clause, size_t side
   rows.forget_session();
   FlinkExpressions keys;
   const auto condition = condition_of(clause, 1 - side, keys);
-  const FlinkTable table = evaluate(*clause.children[1 - side], std::move(keys));
+  const FlinkConstantTable table = evaluate(*clause.children[1 - side], std::move(keys));
   const std::string none = std::to_string(table.rows.size() + 1);
   std::vector<std::string> parts = {" WHEN FALSE THEN " + none};
   std::map<std::string, size_t> counts;
@@ -1371,7 +1371,7 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
 
 FlinkQuery flink_query(duckdb::Connection& connection,
                        duckdb::unique_ptr<duckdb::LogicalOperator> plan,
-                       const std::map<std::string, Table>& tables) {
+                       const std::map<std::string, ConnectorTable>& tables) {
   duckdb::Value is_ieee;
   (void)connection.context->TryGetCurrentSetting("ieee_floating_point_ops", is_ieee);
   if (is_ieee.ToString() == "false") {

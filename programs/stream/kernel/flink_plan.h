@@ -16,6 +16,6 @@ namespace quorate::stream::kernel {
 // REQUIRES: a transaction is active.
 [[nodiscard]] FlinkQuery flink_query(duckdb::Connection& connection,
                                      duckdb::unique_ptr<duckdb::LogicalOperator> plan,
-                                     const std::map<std::string, Table>& tables);
+                                     const std::map<std::string, ConnectorTable>& tables);
 
 }  // namespace quorate::stream::kernel

@@ -378,7 +378,8 @@ void FlinkRelation::limit(uint64_t count, uint64_t offset) {
 // Converts the table option `keep`, which says how long a join retains the table's rows, into the
 // bounds of an interval join. A row with event time t can match rows of the other table up to event
 // time t + keep. Returns nullopt if neither table sets the option.
-std::optional<FlinkRelation::Interval> FlinkRelation::retention(const FlinkRelation& right) const {
+std::optional<FlinkRelation::IntervalJoinBounds> FlinkRelation::retention(
+    const FlinkRelation& right) const {
   const auto time_in = [](const FlinkFields& all) {
     const auto best = std::ranges::max_element(
         all, {}, [](const FlinkField& one) { return one.rowtime.empty() ? -1 : one.keep; });
@@ -387,7 +388,7 @@ std::optional<FlinkRelation::Interval> FlinkRelation::retention(const FlinkRelat
   if (fields.empty() || right.fields.empty()) {
     return std::nullopt;
   }
-  const Interval times{time_in(fields), time_in(right.fields)};
+  const IntervalJoinBounds times{time_in(fields), time_in(right.fields)};
   const FlinkField& first = fields[times.left];
   const FlinkField& second = right.fields[times.right];
   if (first.keep == 0 && second.keep == 0) {
@@ -396,8 +397,9 @@ std::optional<FlinkRelation::Interval> FlinkRelation::retention(const FlinkRelat
   if (first.rowtime.empty() || second.rowtime.empty()) {
     refuse_for_flink("the table option 'keep' in a join where one side has no event time");
   }
-  return Interval{times.left, times.right, second.keep > 0 ? -second.keep : -kFlinkForever,
-                  first.keep > 0 ? first.keep : kFlinkForever};
+  return IntervalJoinBounds{times.left, times.right,
+                            second.keep > 0 ? -second.keep : -kFlinkForever,
+                            first.keep > 0 ? first.keep : kFlinkForever};
 }
 
 void FlinkRelation::merge_arbitrary(const FlinkRelation& other) {

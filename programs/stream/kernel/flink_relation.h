@@ -39,8 +39,8 @@ struct FlinkField {
 };
 using FlinkFields = std::vector<FlinkField>;
 
-// FlinkScope: the state that all FlinkRelations of one query share.
-struct FlinkScope {
+// The state that all FlinkRelations of one query share.
+struct FlinkQueryContext {
   size_t names = 0;  // the number of column names that are in use
   FlinkQuery query;
 };
@@ -60,7 +60,7 @@ class FlinkRelation {
   };
   // The bounds of an interval join: lower <= right event time - left event time <= upper. `left`
   // and `right` are the indexes of the two time fields in their inputs.
-  struct Interval {
+  struct IntervalJoinBounds {
     size_t left = 0;
     size_t right = 0;
     Time lower = kBeginOfTime;
@@ -74,7 +74,7 @@ class FlinkRelation {
   struct Join {
     std::string type = "INNER";  // or LEFT, RIGHT, FULL
     std::vector<JoinKey> keys = {};
-    std::optional<Interval> interval = {};
+    std::optional<IntervalJoinBounds> interval = {};
     // True for a helper join that the user did not write. Such a join ignores the table option
     // `keep`, which limits how long a join retains rows.
     bool ignores_keep = false;
@@ -82,7 +82,7 @@ class FlinkRelation {
     std::function<std::string(const FlinkFields&)> condition = {};
   };
 
-  FlinkRelation(FlinkScope& scope, std::string select, bool is_updating)
+  FlinkRelation(FlinkQueryContext& scope, std::string select, bool is_updating)
       : scope_(&scope), select_(std::move(select)), is_updating_(is_updating) {}
 
   // Adds a computed field. Consecutive calls add to the same SELECT list, so call flush() first if
@@ -162,10 +162,10 @@ class FlinkRelation {
   void merge_arbitrary(const FlinkRelation& other);
   void add_neutral_row(const std::vector<FunctionCall>& calls);
   void keep_first(const std::string& partitions, const std::string& order, int64_t count);
-  [[nodiscard]] std::optional<Interval> retention(const FlinkRelation& right) const;
+  [[nodiscard]] std::optional<IntervalJoinBounds> retention(const FlinkRelation& right) const;
   void join_rows(FlinkRelation& right, const Join& join, bool is_by_window);
 
-  FlinkScope* scope_;
+  FlinkQueryContext* scope_;
   std::string select_;
   std::string added_;  // the expressions that add() has not yet put into select_
   std::optional<Window> window_;

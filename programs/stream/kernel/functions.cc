@@ -9,7 +9,7 @@
 
 #include "base/codec.h"
 #include "base/text.h"
-#include "programs/stream/kernel/function_text.h"
+#include "programs/stream/kernel/function_statement.h"
 
 namespace quorate::stream::kernel {
 namespace {
@@ -128,11 +128,11 @@ void write_column(const duckdb::RecursiveUnifiedVectorFormat& column, const Posi
   }
 }
 
-// ColumnReader decodes the results of a user's Python function, which runs in a child process, into
-// a DuckDB vector. That input is untrusted, so all lengths are checked.
-class ColumnReader {
+// UdfResultDecoder decodes the results of a user's Python function, which runs in a child process,
+// into a DuckDB vector. That input is untrusted, so all lengths are checked.
+class UdfResultDecoder {
  public:
-  explicit ColumnReader(std::string_view bytes) : rest_(bytes) {}
+  explicit UdfResultDecoder(std::string_view bytes) : rest_(bytes) {}
 
   void read(duckdb::Vector& vector, const Positions& rows) {
     const Positions valid = read_nulls(vector, rows);
@@ -218,7 +218,7 @@ void call_python(const ExternalFunctions::Call& call, duckdb::DataChunk& input,
     duckdb::Vector::RecursiveToUnifiedFormat(vector, column);
     write_column(column, rows, arguments);
   }
-  ColumnReader(value_or_throw(call(arguments))).read(result, rows);
+  UdfResultDecoder(value_or_throw(call(arguments))).read(result, rows);
 }
 
 // Implements the SQL function get_key(), which looks up a key in the cluster. For a batch of rows,
@@ -269,7 +269,8 @@ duckdb::LogicalType type_named(duckdb::ClientContext& context, const std::string
   return type;
 }
 
-void add_python(duckdb::Connection& connection, FunctionText& text, ExternalFunctions& outside) {
+void add_python(duckdb::Connection& connection, FunctionStatement& text,
+                ExternalFunctions& outside) {
   duckdb::ClientContext& context = *connection.context;
   const duckdb::Identifier name(text.function.name);
   context.RunFunctionInTransaction([&] {
@@ -299,7 +300,7 @@ void add_python(duckdb::Connection& connection, FunctionText& text, ExternalFunc
 
 }  // namespace
 
-void create_function(duckdb::Connection& connection, FunctionText text,
+void create_function(duckdb::Connection& connection, FunctionStatement text,
                      ExternalFunctions& outside) {
   try {
     add_python(connection, text, outside);

@@ -12,12 +12,12 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "programs/stream/kernel/aggregate_hash_table.h"
 #include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/bytes.h"
 #include "programs/stream/kernel/guarded.h"
 #include "programs/stream/kernel/program_body.h"
 #include "programs/stream/kernel/state.h"
-#include "programs/stream/kernel/state_table.h"
 
 namespace quorate::stream::kernel {
 namespace {
@@ -33,7 +33,7 @@ void refer(DataChunk& target, DataChunk& source, size_t first) {
   target.SetCardinalityUnsafe(source.size());
 }
 
-void write_table(const StateTable::Collections& rows, std::string& out) {
+void write_table(const AggregateHashTable::Collections& rows, std::string& out) {
   const size_t begin = out.size();
   // Reserve space for the length, which is filled in below.
   Writer(out).u64(0);
@@ -53,7 +53,7 @@ duckdb::unique_ptr<DataChunk> chunk_of(const duckdb::vector<duckdb::LogicalType>
   return chunk;
 }
 
-size_t first_argument(const Aggregation& aggregation, size_t function) {
+size_t first_argument(const GroupBySpec& aggregation, size_t function) {
   size_t first = 0;
   for (size_t i = 0; i < function; ++i) {
     first += aggregation.functions[i]->GetChildren().size();
@@ -61,7 +61,7 @@ size_t first_argument(const Aggregation& aggregation, size_t function) {
   return first;
 }
 
-duckdb::vector<duckdb::LogicalType> distinct_keys(const Aggregation& aggregation, size_t function) {
+duckdb::vector<duckdb::LogicalType> distinct_keys(const GroupBySpec& aggregation, size_t function) {
   auto keys = aggregation.keys;
   for (const auto& argument : aggregation.functions[function]->GetChildren()) {
     keys.push_back(argument->GetReturnType());
@@ -69,22 +69,24 @@ duckdb::vector<duckdb::LogicalType> distinct_keys(const Aggregation& aggregation
   return keys;
 }
 
-StateTable::Types result_types(const Aggregation& aggregation) {
+AggregateHashTable::Types result_types(const GroupBySpec& aggregation) {
   auto types = aggregation.keys;
   types.insert(types.end(), aggregation.results.begin(), aggregation.results.end());
   return types;
 }
 
-std::unique_ptr<StateTable> main_table(const Aggregation& aggregation) {
+std::unique_ptr<AggregateHashTable> main_table(const GroupBySpec& aggregation) {
   std::vector<duckdb::BoundAggregateExpression*> functions;
   for (const auto& function : aggregation.functions) {
     functions.push_back(function.get());
   }
-  return std::make_unique<StateTable>(aggregation.context, aggregation.keys,
-                                      aggregation.keys.size(), aggregation.arguments, functions);
+  return std::make_unique<AggregateHashTable>(aggregation.context, aggregation.keys,
+                                              aggregation.keys.size(), aggregation.arguments,
+                                              functions);
 }
 
-Status visit_results(const Aggregation& aggregation, StateTable& table, const BatchVisitor& visit) {
+Status visit_results(const GroupBySpec& aggregation, AggregateHashTable& table,
+                     const BatchVisitor& visit) {
   Status result;
   const auto rows = chunk_of(result_types(aggregation));
   table.scan(aggregation.results, [&](DataChunk& keys, DataChunk& values) {
@@ -103,7 +105,7 @@ Status visit_results(const Aggregation& aggregation, StateTable& table, const Ba
   return result;
 }
 
-Status visit_states(StateTable& table, const BatchVisitor& visit) {
+Status visit_states(AggregateHashTable& table, const BatchVisitor& visit) {
   for (const auto& rows : table.exported()) {
     for (DataChunk& chunk : rows->Chunks()) {
       Batch batch(chunk);
@@ -137,7 +139,7 @@ void select_rows(const duckdb::BoundAggregateExpression& function, DataChunk& ar
 
 }  // namespace
 
-std::string key_of(const Aggregation& aggregation, const Batch& batch, size_t row) {
+std::string key_of(const GroupBySpec& aggregation, const Batch& batch, size_t row) {
   std::string text;
   for (idx_t column = 0; column < aggregation.keys.size() && !aggregation.without_keys; ++column) {
     if (column != 0) {
@@ -148,20 +150,20 @@ std::string key_of(const Aggregation& aggregation, const Batch& batch, size_t ro
   return text;
 }
 
-Rows results_of(const Aggregation& aggregation) {
-  return Rows(aggregation.context, std::make_unique<duckdb::ColumnDataCollection>(
-                                       aggregation.context, result_types(aggregation)));
+RowBuffer results_of(const GroupBySpec& aggregation) {
+  return RowBuffer(aggregation.context, std::make_unique<duckdb::ColumnDataCollection>(
+                                            aggregation.context, result_types(aggregation)));
 }
 
 // ChangedGroups: the groups that were updated between two checkpoints, waiting to be serialized.
-struct GroupStates::ChangedGroups {
+struct GroupByState::ChangedGroups {
   Tables tables;
   SnapshotScope scope = SnapshotScope::kNothing;  // what the snapshot must contain
   bool is_first = false;
   std::string bytes = {};  // the serialized snapshot, set by merge_changes()
 };
 
-struct GroupStates::SavedGroups {
+struct GroupByState::SavedGroups {
   SavedGroups(Tables empty, bool are_shared) : is_shared(are_shared), tables(std::move(empty)) {}
 
   const bool is_shared;
@@ -174,21 +176,22 @@ struct GroupStates::SavedGroups {
   void merge_changes();
   void absorb(Tables& fresh);
   // Brings all groups together in the hash tables of `tables`. The groups may be in `changes`, in
-  // columnar form (StateTable::exported()), or in `fresh`, the changes since the last checkpoint.
+  // columnar form (AggregateHashTable::exported()), or in `fresh`, the changes since the last
+  // checkpoint.
   void gather(Tables& fresh);
 };
 
-GroupStates::GroupStates(std::shared_ptr<const Aggregation> aggregation, size_t expected,
-                         bool is_shared)
+GroupByState::GroupByState(std::shared_ptr<const GroupBySpec> aggregation, size_t expected,
+                           bool is_shared)
     : aggregation_(std::move(aggregation)),
       saved_(std::make_shared<SavedGroups>(make_tables(), is_shared)),
       fresh_(make_tables()) {
   fresh_.main->expect(expected);
 }
 
-size_t GroupStates::groups() const { return fresh_.main->groups(); }
+size_t GroupByState::groups() const { return fresh_.main->groups(); }
 
-size_t GroupStates::rows() const {
+size_t GroupByState::rows() const {
   const std::lock_guard lock(saved_->mutex);
   size_t rows = fresh_.rows() + saved_->tables.rows();
   for (const std::shared_ptr<ChangedGroups>& one : saved_->changes) {
@@ -197,7 +200,7 @@ size_t GroupStates::rows() const {
   return rows;
 }
 
-size_t GroupStates::Tables::rows() const {
+size_t GroupByState::Tables::rows() const {
   size_t rows = main->rows();
   for (const auto& table : distinct) {
     if (table) {
@@ -207,14 +210,14 @@ size_t GroupStates::Tables::rows() const {
   return rows;
 }
 
-size_t GroupStates::bytes() const {
+size_t GroupByState::bytes() const {
   if (const std::unique_lock lock(saved_->mutex, std::try_to_lock); lock.owns_lock()) {
     saved_bytes_ = saved_->tables.bytes();
   }
   return saved_bytes_ + fresh_.bytes();
 }
 
-size_t GroupStates::Tables::bytes() const {
+size_t GroupByState::Tables::bytes() const {
   size_t bytes = main->bytes();
   for (const auto& table : distinct) {
     if (table) {
@@ -224,7 +227,7 @@ size_t GroupStates::Tables::bytes() const {
   return bytes;
 }
 
-void GroupStates::Tables::divide() const {
+void GroupByState::Tables::divide() const {
   main->parts();
   for (const auto& table : distinct) {
     if (table) {
@@ -233,23 +236,23 @@ void GroupStates::Tables::divide() const {
   }
 }
 
-GroupStates::Tables GroupStates::make_tables() const {
+GroupByState::Tables GroupByState::make_tables() const {
   Tables tables;
   for (size_t i = 0; i < aggregation_->functions.size(); ++i) {
-    tables.distinct.push_back(
-        aggregation_->functions[i]->IsDistinct()
-            ? std::make_unique<StateTable>(aggregation_->context, distinct_keys(*aggregation_, i),
-                                           aggregation_->keys.size(), StateTable::Types(),
-                                           std::vector<duckdb::BoundAggregateExpression*>())
-            : nullptr);
+    tables.distinct.push_back(aggregation_->functions[i]->IsDistinct()
+                                  ? std::make_unique<AggregateHashTable>(
+                                        aggregation_->context, distinct_keys(*aggregation_, i),
+                                        aggregation_->keys.size(), AggregateHashTable::Types(),
+                                        std::vector<duckdb::BoundAggregateExpression*>())
+                                  : nullptr);
   }
   tables.main = main_table(*aggregation_);
   return tables;
 }
 
-void GroupStates::SavedGroups::absorb(Tables& fresh) {
-  const auto absorb_one = [](std::unique_ptr<StateTable>& saved,
-                             std::unique_ptr<StateTable>& table) {
+void GroupByState::SavedGroups::absorb(Tables& fresh) {
+  const auto absorb_one = [](std::unique_ptr<AggregateHashTable>& saved,
+                             std::unique_ptr<AggregateHashTable>& table) {
     if (saved && saved->empty()) {
       saved.swap(table);
     } else if (saved && !table->empty()) {
@@ -267,7 +270,7 @@ void GroupStates::SavedGroups::absorb(Tables& fresh) {
 
 // Merges the tables from oldest to newest, ending with `fresh`, because the results of SQL's
 // first() and list() depend on row order.
-void GroupStates::SavedGroups::gather(Tables& fresh) {
+void GroupByState::SavedGroups::gather(Tables& fresh) {
   merge_changes();
   tables.main->gather();
   for (const auto& table : tables.distinct) {
@@ -278,7 +281,7 @@ void GroupStates::SavedGroups::gather(Tables& fresh) {
   absorb(fresh);
 }
 
-void GroupStates::SavedGroups::merge_changes() {
+void GroupByState::SavedGroups::merge_changes() {
   for (const std::shared_ptr<ChangedGroups>& one : std::exchange(changes, {})) {
     // An incremental snapshot holds only these changes, so it is serialized before they are merged
     // into `tables`. A full snapshot is serialized after the merge.
@@ -293,11 +296,11 @@ void GroupStates::SavedGroups::merge_changes() {
   }
 }
 
-GroupStates::~GroupStates() = default;
-GroupStates::GroupStates(GroupStates&&) noexcept = default;
-GroupStates& GroupStates::operator=(GroupStates&&) noexcept = default;
+GroupByState::~GroupByState() = default;
+GroupByState::GroupByState(GroupByState&&) noexcept = default;
+GroupByState& GroupByState::operator=(GroupByState&&) noexcept = default;
 
-Status GroupStates::push(Batch& batch) {
+Status GroupByState::push(Batch& batch) {
   return guarded([&] {
     const auto keys = chunk_of(aggregation_->keys);
     refer(*keys, batch.chunk(), 0);
@@ -330,7 +333,7 @@ Status GroupStates::push(Batch& batch) {
   });
 }
 
-Status GroupStates::merge(GroupStates& other, size_t first, size_t end) {
+Status GroupByState::merge(GroupByState& other, size_t first, size_t end) {
   return guarded([&] {
     const std::lock_guard lock(other.saved_->mutex);
     other.saved_->merge_changes();
@@ -345,7 +348,7 @@ Status GroupStates::merge(GroupStates& other, size_t first, size_t end) {
   });
 }
 
-Status GroupStates::divide() {
+Status GroupByState::divide() {
   return guarded([&] {
     const std::lock_guard lock(saved_->mutex);
     saved_->merge_changes();
@@ -357,7 +360,7 @@ Status GroupStates::divide() {
 // Serializes the groups. The flag `is_whole` comes first, and is true for a full snapshot. If there
 // are any groups, the main table and the tables of the DISTINCT aggregates follow, each with a
 // length prefix.
-std::string GroupStates::to_bytes(const Tables& tables, bool is_whole) {
+std::string GroupByState::to_bytes(const Tables& tables, bool is_whole) {
   std::string bytes;
   Writer(bytes).boolean(is_whole);
   if (!tables.main->empty()) {
@@ -371,7 +374,7 @@ std::string GroupStates::to_bytes(const Tables& tables, bool is_whole) {
   return bytes;
 }
 
-Snapshot GroupStates::snapshot(SnapshotScope scope) {
+SnapshotSerializer GroupByState::snapshot(SnapshotScope scope) {
   const size_t expected = groups();
   moved_ += fresh_.rows();
   auto changes = std::make_shared<ChangedGroups>(
@@ -386,7 +389,7 @@ Snapshot GroupStates::snapshot(SnapshotScope scope) {
   };
 }
 
-Status GroupStates::import(const SnapshotChain& pieces) {
+Status GroupByState::import(const SnapshotChain& pieces) {
   return guarded([&] {
     // Skip to the last full snapshot (first byte 1), because it supersedes all pieces before it.
     const auto is_whole = [](std::string_view piece) { return piece.starts_with('\1'); };
@@ -397,7 +400,7 @@ Status GroupStates::import(const SnapshotChain& pieces) {
       if (reader.left() == 0) {
         continue;
       }
-      const auto import = [&](StateTable& table) {
+      const auto import = [&](AggregateHashTable& table) {
         table.import(*from_bytes(reader.raw(reader.u64()), table.exported_types()));
       };
       import(*fresh_.main);
@@ -413,14 +416,14 @@ Status GroupStates::import(const SnapshotChain& pieces) {
   });
 }
 
-Status GroupStates::gather() {
+Status GroupByState::gather() {
   return guarded([&] {
     const std::lock_guard lock(saved_->mutex);
     saved_->gather(fresh_);
   });
 }
 
-StateTable& GroupStates::complete(const Select& select) {
+AggregateHashTable& GroupByState::complete(const Select& select) {
   saved_->gather(fresh_);
   Tables& all = saved_->tables;
   // An aggregate without GROUP BY returns one row even if it had no input.
@@ -463,7 +466,7 @@ StateTable& GroupStates::complete(const Select& select) {
   return *all.main;
 }
 
-Status GroupStates::finish(const BatchVisitor& visit) {
+Status GroupByState::finish(const BatchVisitor& visit) {
   Status result;
   const Status scan = guarded([&] {
     const std::lock_guard lock(saved_->mutex);
@@ -475,7 +478,7 @@ Status GroupStates::finish(const BatchVisitor& visit) {
   return scan;
 }
 
-Status GroupStates::drain(const Select& select, const BatchVisitor& visit) {
+Status GroupByState::drain(const Select& select, const BatchVisitor& visit) {
   Status result;
   const Status scan = guarded([&] {
     const std::lock_guard lock(saved_->mutex);
@@ -487,7 +490,7 @@ Status GroupStates::drain(const Select& select, const BatchVisitor& visit) {
   return scan;
 }
 
-Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
+Status merge_states(const GroupBySpec& aggregation, const BatchProducer& states_in_order,
                     const BatchVisitor& results, const BatchVisitor& states) {
   Status result;
   const Status run = guarded([&] {
@@ -508,7 +511,7 @@ Status merge_states(const Aggregation& aggregation, const Produce& states_in_ord
   return run;
 }
 
-std::vector<RowFormat> formats_of(const Aggregation& aggregation) {
+std::vector<RowCodec> formats_of(const GroupBySpec& aggregation) {
   return {format_of(result_types(aggregation)),
           format_of(main_table(aggregation)->exported_types())};
 }

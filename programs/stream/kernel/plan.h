@@ -10,11 +10,11 @@
 
 #include "programs/stream/kernel/flink_text.h"
 #include "programs/stream/kernel/program.h"
-#include "programs/stream/kernel/row_format.h"
+#include "programs/stream/kernel/row_codec.h"
 
 namespace quorate::stream::kernel {
 
-struct Column {
+struct ColumnSpec {
   std::string name;
   std::string type;
   // True for the retraction flag, the extra last column of a query that can retract rows. A row in
@@ -23,7 +23,7 @@ struct Column {
 };
 
 // Assigns rows to windows by the timestamp in `column`. A window covers [begin, begin + size).
-struct Window {
+struct WindowSpec {
   Time size = 0;  // 0: all rows are one window, which ends with the input
   // The distance between the starts of windows. If `slide` is less than `size`, the windows
   // overlap. Rows are then grouped into "panes": intervals of length `slide` that several windows
@@ -50,7 +50,7 @@ struct RowRetention {
   Time length = 0;   // the rows that are at most this old
 };
 
-struct Node {
+struct PlanNode {
   enum class Kind {
     kSource,     // all columns of a table
     kMap,        // filter and projection
@@ -78,12 +78,13 @@ struct Node {
 
   std::string table;
   std::shared_ptr<FilterProject> map;
-  std::shared_ptr<const Aggregation> aggregation;
-  std::shared_ptr<Query> query;
+  std::shared_ptr<const GroupBySpec> aggregation;
+  std::shared_ptr<WindowQuery> query;
   // The windows of the operator's input. kQuery and kJoin have one entry per input; other kinds
-  // usually have a single entry. A join uses the entries differently: Window::column is the input's
-  // event time column, and Window::size is how long the input's rows are retained (0: forever).
-  std::vector<Window> windows;
+  // usually have a single entry. A join uses the entries differently: WindowSpec::column is the
+  // input's event time column, and WindowSpec::size is how long the input's rows are retained (0:
+  // forever).
+  std::vector<WindowSpec> windows;
   // If set, this is the index of a result column of the aggregation. The query needs only the rows
   // with the highest value of that column in each window, so the others may be dropped.
   std::optional<size_t> largest;
@@ -103,14 +104,14 @@ struct Node {
   bool is_ordered = false;
   // kLookup: a variant of `query` that emits rows in input order. Each input row must carry its row
   // number in an extra last column, by which the query sorts.
-  std::shared_ptr<Query> in_order;
+  std::shared_ptr<WindowQuery> in_order;
   // An ASOF join that discards old rows must keep the newest right row of each key, because future
   // left rows can still match it. This query finds those rows. It reads the right input after `map`
   // has appended the join keys.
-  std::shared_ptr<Query> newest;
+  std::shared_ptr<WindowQuery> newest;
   // For an ASOF join with a changelog table: a query that turns the stored changes into row
   // versions, at most one for each key and time. It expects the row number as an extra last column.
-  std::shared_ptr<Query> versions;
+  std::shared_ptr<WindowQuery> versions;
   std::vector<size_t> times;  // kExpand: the columns that identify the window
 
   // ---- For the kinds from kLimit on
@@ -119,8 +120,8 @@ struct Node {
   bool is_updating = false;
   // The encodings of the rows in the operator's state, normally one per input. An aggregation
   // without a window (kTotals) has two: one for its results and one for its aggregate states.
-  std::vector<RowFormat> formats;
-  RowFormat result;
+  std::vector<RowCodec> formats;
+  RowCodec result;
   std::vector<Time> ttls;    // per input: idle time after which a key expires; 0: never
   std::vector<size_t> keys;  // kTotals, kUpsert: the columns that identify a row
   // True if the operator has no grouping key, as in an aggregate without GROUP BY. The operator may
@@ -152,8 +153,8 @@ struct Node {
 
 struct Plan {
   std::vector<std::string> unrepeatable;  // the non-deterministic expressions of the query
-  std::vector<Node> nodes;                // in topological order; the last node produces the result
-  std::vector<Column> columns;
+  std::vector<PlanNode> nodes;            // in topological order; the last node produces the result
+  std::vector<ColumnSpec> columns;
   bool is_view = false;  // true for the plan of a materialized view that other queries read
   std::string obstacle;  // why the query cannot run incrementally, and how to rewrite it
   FlinkQuery flink;      // only set after Engine::translate_for_flink()

@@ -77,7 +77,7 @@ bool counts_timeless_rows(const LogicalOperator& clause,
 }
 
 // Returns the columns of the PRIMARY KEY that the query does not use.
-std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const Table& table) {
+std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const ConnectorTable& table) {
   std::vector<size_t> columns;
   for (size_t column = 0; column < table.columns.size(); ++column) {
     columns.insert(columns.end(),
@@ -93,7 +93,7 @@ std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const Table& ta
 
 // Planning needs a transaction, because some functions, such as list_sort(), read the catalogue
 // whenever an expression that calls them is copied.
-std::vector<Node> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
+std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
   const bool begins = !connection_.HasActiveTransaction();
   if (begins) {
     connection_.BeginTransaction();
@@ -128,8 +128,8 @@ void Planner::plan_all(LogicalOperator& plan) {
   expand(flow);
   inherited_.state_ttl = ttl_of(flow.node);
   if (flow.is_updating()) {
-    Node& node = nodes_.emplace_back();
-    node.kind = Node::Kind::kChanges;
+    PlanNode& node = nodes_.emplace_back();
+    node.kind = PlanNode::Kind::kChanges;
     node.text = "changes";
     node.inputs = {flow.node};
     node.result = format_of(plan.types);
@@ -199,7 +199,7 @@ void Planner::cut_inputs(LogicalOperator& clause) {
   if ((clause.type == LogicalOperatorType::LOGICAL_RECURSIVE_CTE ||
        clause.type == LogicalOperatorType::LOGICAL_MATERIALIZED_CTE) &&
       is_live(clause)) {
-    throw NotStreamable{
+    throw NotStreamableError{
         "a CTE that is recursive, or that calls a function such as random(), needs all rows "
         "of its input at once. Replace the CTE with a view"};
   }
@@ -213,7 +213,7 @@ void Planner::cut_inputs(LogicalOperator& clause) {
   for (LogicalOperator* const input : inputs_of(clause)) {
     cut(*input);
   }
-  if (const Table* const table = versioned_table(clause)) {
+  if (const ConnectorTable* const table = versioned_table(clause)) {
     join_periods(clause.Cast<duckdb::LogicalComparisonJoin>(), *table);
   }
 }
@@ -327,9 +327,9 @@ std::optional<Planner::NodeOutput> Planner::make_waiting(LogicalOperator& clause
 }
 
 Planner::NodeOutput Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
-  const Table& table = *stream_of(scan, tables_);
-  Node node;
-  node.kind = Node::Kind::kSource;
+  const ConnectorTable& table = *stream_of(scan, tables_);
+  PlanNode node;
+  node.kind = PlanNode::Kind::kSource;
   node.table = node.text = table.name;
   const size_t source = add(std::move(node), "source " + table.name);
   auto& used = used_[table.name];
@@ -390,14 +390,14 @@ Planner::NodeOutput Planner::source(duckdb::LogicalGet& scan, bool as_versions) 
 
 void Planner::add_version_columns(duckdb::LogicalGet& scan, NodeOutput& flow,
                                   Expressions& columns) {
-  const Table& table = *stream_of(scan, tables_);
+  const ConnectorTable& table = *stream_of(scan, tables_);
   used_[versions_table(table.name)] = {true};
   for (const size_t column : unread_key_columns(scan, table)) {
     used_[table.name][column] = true;
     flow.add(own_column(2'000'000 + column), scan.returned_types[column]);
     columns.push_back(reference(flow.types.back(), column));
   }
-  const auto time = std::ranges::find(table.columns, table.event_time, &Column::name);
+  const auto time = std::ranges::find(table.columns, table.event_time, &ColumnSpec::name);
   columns.push_back(
       reference(duckdb::LogicalType::TIMESTAMP, static_cast<size_t>(time - table.columns.begin())));
   columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
@@ -430,8 +430,8 @@ Planner::NodeOutput Planner::filter(duckdb::LogicalFilter& clause, NodeOutput& i
 }
 
 Planner::NodeOutput Planner::timed(NodeOutput input, const duckdb::ColumnBinding& time) {
-  Node node;
-  node.kind = Node::Kind::kTimed;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kTimed;
   node.text = "rows with a time";
   node.inputs = {input.node};
   node.times = {input.add(time, duckdb::LogicalType::TIMESTAMP)};
@@ -549,8 +549,8 @@ std::optional<Planner::NodeOutput> Planner::unite(duckdb::LogicalSetOperation& c
 }
 
 size_t Planner::add_union(const std::vector<size_t>& inputs) {
-  Node node;
-  node.kind = Node::Kind::kUnion;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kUnion;
   node.text = "union all";
   node.inputs = inputs;
   std::string signature = "union";
@@ -569,10 +569,10 @@ void Planner::forget_times(const NodeOutput& flow) {
 }
 
 void Planner::expand(NodeOutput& flow) {
-  Node node;
-  node.kind = Node::Kind::kExpand;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kExpand;
   node.text = "a row for each window";
-  Window window;
+  WindowSpec window;
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     if (auto time = times_.of(flow.columns[i]); time && time->names_pane()) {
       node.times.push_back(i);
@@ -614,8 +614,8 @@ size_t Planner::map(size_t input, Expressions conditions, Expressions columns, s
   for (const auto& column : columns) {
     signature += " " + column->GetReturnType().ToString();
   }
-  Node node;
-  node.kind = Node::Kind::kMap;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kMap;
   node.inputs = {input};
   node.text = std::move(text);
   node.map = std::make_shared<FilterProject>(
@@ -623,7 +623,7 @@ size_t Planner::map(size_t input, Expressions conditions, Expressions columns, s
   return add(std::move(node), signature);
 }
 
-size_t Planner::add(Node node, const std::string& signature) {
+size_t Planner::add(PlanNode node, const std::string& signature) {
   const auto [known, fresh] = known_.emplace(signature, nodes_.size());
   if (fresh) {
     nodes_.push_back(std::move(node));
@@ -709,12 +709,12 @@ std::optional<Planner::NodeOutput> Planner::aggregate(duckdb::LogicalAggregate& 
     return std::nullopt;
   }
   choose_window(clause, input);
-  auto aggregation = std::make_shared<Aggregation>(Aggregation{context_, {}, {}, {}, {}, false});
+  auto aggregation = std::make_shared<GroupBySpec>(GroupBySpec{context_, {}, {}, {}, {}, false});
   Expressions arranged = arrange_keys(clause, input, *aggregation);
   arrange_arguments(clause, input, *aggregation, arranged);
 
-  Node node;
-  node.kind = Node::Kind::kAggregate;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kAggregate;
   node.aggregation = aggregation;
   node.windows.emplace_back();
   // `is_whole`: the GROUP BY has a window bound, so each group completes at one watermark. The loop
@@ -740,7 +740,7 @@ std::optional<Planner::NodeOutput> Planner::aggregate(duckdb::LogicalAggregate& 
   node.inputs = {source};
   // Without a window, unbounded input never completes a group, so the node emits running totals.
   if (!node.windows[0].is_timed() && !node.windows[0].is_whole && is_live(clause)) {
-    node.kind = Node::Kind::kTotals;
+    node.kind = PlanNode::Kind::kTotals;
     node.windows.clear();
     node.is_updating = true;
     node.is_one_group = aggregation->without_keys;
@@ -797,7 +797,7 @@ std::optional<TimeColumn> Planner::window_of(const duckdb::Expression& group) co
 
 Planner::Expressions Planner::arrange_keys(const duckdb::LogicalAggregate& clause,
                                            const NodeOutput& input,
-                                           Aggregation& aggregation) const {
+                                           GroupBySpec& aggregation) const {
   Expressions keys;
   for (const auto& group : clause.groups) {
     if (!window_of(*group)) {
@@ -815,7 +815,7 @@ Planner::Expressions Planner::arrange_keys(const duckdb::LogicalAggregate& claus
 }
 
 void Planner::arrange_arguments(const duckdb::LogicalAggregate& clause, const NodeOutput& input,
-                                Aggregation& aggregation, Expressions& arranged) const {
+                                GroupBySpec& aggregation, Expressions& arranged) const {
   for (const auto& call : clause.expressions) {
     for (const auto& argument : call->Cast<duckdb::BoundAggregateExpression>().GetChildren()) {
       aggregation.arguments.push_back(argument->GetReturnType());
@@ -923,15 +923,15 @@ void Planner::note_max_filter(const duckdb::LogicalComparisonJoin& join,
 // A helper of find_max_filter(). Returns true if the column `value` is the result of a windowed
 // count(), and the column `largest` is max(value) for each window.
 bool Planner::is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value) const {
-  const Node& top = nodes_[largest.node];
-  const Node& counts = nodes_[value.node];
-  if (top.kind != Node::Kind::kAggregate || counts.kind != Node::Kind::kAggregate ||
+  const PlanNode& top = nodes_[largest.node];
+  const PlanNode& counts = nodes_[value.node];
+  if (top.kind != PlanNode::Kind::kAggregate || counts.kind != PlanNode::Kind::kAggregate ||
       !counts.windows[0].is_timed() || !top.windows[0].is_timed()) {
     return false;
   }
-  const Aggregation& one = *top.aggregation;
+  const GroupBySpec& one = *top.aggregation;
   const size_t function = value.column - counts.aggregation->keys.size();
-  const auto name = [](const Aggregation& aggregation, size_t number) {
+  const auto name = [](const GroupBySpec& aggregation, size_t number) {
     return aggregation.functions[number]->Function().GetName().GetIdentifierName();
   };
   const auto window = origin_of(top.inputs[0], top.windows[0].column);
@@ -949,7 +949,7 @@ bool Planner::is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value)
 bool Planner::joins_windows(const duckdb::LogicalComparisonJoin& join, size_t one,
                             size_t other) const {
   const auto end_of = [&](const std::optional<ColumnOrigin>& column, size_t node) {
-    const Aggregation& aggregation = *nodes_[node].aggregation;
+    const GroupBySpec& aggregation = *nodes_[node].aggregation;
     const size_t begin = aggregation.keys.size() + aggregation.results.size();
     return column && column->node == node && column->column >= begin ? column->column - begin + 1
                                                                      : 0;
@@ -967,7 +967,7 @@ bool Planner::joins_windows(const duckdb::LogicalComparisonJoin& join, size_t on
 }
 
 std::optional<Planner::ColumnOrigin> Planner::origin_of(size_t node, size_t column) const {
-  while (nodes_[node].kind == Node::Kind::kMap) {
+  while (nodes_[node].kind == PlanNode::Kind::kMap) {
     const auto before = nodes_[node].map->handed_on(column);
     if (!before) {
       return std::nullopt;
@@ -995,14 +995,14 @@ std::optional<Planner::ColumnOrigin> Planner::origin_of(const duckdb::Expression
 // Counts the nodes and query inputs that consume this node's rows, directly or through projections.
 size_t Planner::uses_of(size_t node) const {
   const auto is_used = [&](size_t input) {
-    while (nodes_[input].kind == Node::Kind::kMap) {
+    while (nodes_[input].kind == PlanNode::Kind::kMap) {
       input = nodes_[input].inputs[0];
     }
     return input == node;
   };
   size_t uses = 0;
-  for (const Node& one : nodes_) {
-    if (one.kind != Node::Kind::kMap) {
+  for (const PlanNode& one : nodes_) {
+    if (one.kind != PlanNode::Kind::kMap) {
       uses += static_cast<size_t>(std::count_if(one.inputs.begin(), one.inputs.end(), is_used));
     }
   }
@@ -1062,8 +1062,8 @@ void clear_projection_maps(duckdb::LogicalOperator& clause) {
 
 }  // namespace
 
-const Table* stream_of(const duckdb::LogicalOperator& clause,
-                       const std::map<std::string, Table>& streams) {
+const ConnectorTable* stream_of(const duckdb::LogicalOperator& clause,
+                                const std::map<std::string, ConnectorTable>& streams) {
   if (clause.type != duckdb::LogicalOperatorType::LOGICAL_GET) {
     return nullptr;
   }
@@ -1075,16 +1075,16 @@ const Table* stream_of(const duckdb::LogicalOperator& clause,
 }
 
 bool reads_changing_table(const duckdb::LogicalOperator& clause,
-                          const std::map<std::string, Table>& streams) {
-  const Table* const table = stream_of(clause, streams);
+                          const std::map<std::string, ConnectorTable>& streams) {
+  const ConnectorTable* const table = stream_of(clause, streams);
   return (table != nullptr && table->is_changing) ||
          std::any_of(clause.children.begin(), clause.children.end(),
                      [&](const auto& child) { return reads_changing_table(*child, streams); });
 }
 
 void refuse_row_ids(const duckdb::LogicalOperator& clause,
-                    const std::map<std::string, Table>& streams) {
-  if (const Table* const table = stream_of(clause, streams)) {
+                    const std::map<std::string, ConnectorTable>& streams) {
+  if (const ConnectorTable* const table = stream_of(clause, streams)) {
     for (const auto& column : clause.Cast<duckdb::LogicalGet>().GetColumnIds()) {
       if (column.IsVirtualColumn()) {
         throw duckdb::BinderException(
@@ -1141,7 +1141,7 @@ bool Planner::is_fixed(const duckdb::LogicalOperator& clause, std::vector<duckdb
 }
 
 bool Planner::is_live(const duckdb::LogicalOperator& clause) const {
-  if (const Table* const table = stream_of(clause, tables_)) {
+  if (const ConnectorTable* const table = stream_of(clause, tables_)) {
     return live_.contains(table->name);
   }
   if (clause.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_GET) {
@@ -1211,15 +1211,15 @@ std::optional<Planner::PerWindowPlan> Planner::apart_by(const TimeColumn& window
 Planner::NodeOutput Planner::close(duckdb::LogicalOperator& clause) {
   const std::optional<PerWindowPlan> windows = apart(clause);
   QueryDraft draft = draft_of(clause);
-  Node node;
-  node.kind = Node::Kind::kQuery;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kQuery;
   for (const NodeOutput& input : draft.inputs) {
     node.inputs.push_back(input.node);
   }
   if (windows) {
     node.windows = windows->windows;
   } else {
-    node.windows = std::vector<Window>(std::max<size_t>(node.inputs.size(), 1));
+    node.windows = std::vector<WindowSpec>(std::max<size_t>(node.inputs.size(), 1));
   }
   node.text = "query\n" + draft.plan->ToString();
   node.query = query_of(std::move(draft), names_of(clause));
@@ -1264,8 +1264,8 @@ void Planner::add_scans(const duckdb::LogicalOperator& clause,
       duckdb::make_uniq<duckdb::ColumnDataCollection>(context_, flow.types));
 }
 
-std::shared_ptr<Query> Planner::query_of(QueryDraft draft, Expressions columns) const {
-  auto body = std::make_unique<Query::Body>(Query::Body{connection_, nullptr, {}});
+std::shared_ptr<WindowQuery> Planner::query_of(QueryDraft draft, Expressions columns) const {
+  auto body = std::make_unique<WindowQuery::Body>(WindowQuery::Body{connection_, nullptr, {}});
   body->plan = duckdb::make_uniq<duckdb::LogicalProjection>(duckdb::TableIndex(3'000'000),
                                                             std::move(columns));
   body->plan->children.push_back(std::move(draft.plan));
@@ -1278,7 +1278,7 @@ std::shared_ptr<Query> Planner::query_of(QueryDraft draft, Expressions columns) 
   }
   replacer.VisitOperator(*body->plan);
   body->plan->ResolveOperatorTypes();
-  return std::make_shared<Query>(std::move(body));
+  return std::make_shared<WindowQuery>(std::move(body));
 }
 
 // Turns a correlated subquery into an ordinary join. In DuckDB's plan, the subquery already has an
@@ -1287,7 +1287,7 @@ std::shared_ptr<Query> Planner::query_of(QueryDraft draft, Expressions columns) 
 void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   duckdb::LogicalOperator& left = *join.children[0];
   if (!is_null_safe(join) || join.delim_flipped) {
-    throw NotStreamable{
+    throw NotStreamableError{
         "this correlated subquery needs all rows of its input at once. Rewrite it with NOT "
         "EXISTS or a join"};
   }

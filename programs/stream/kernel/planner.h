@@ -27,13 +27,13 @@
 
 #include "programs/stream/kernel/engine.h"
 #include "programs/stream/kernel/program_body.h"
-#include "programs/stream/kernel/window_columns.h"
+#include "programs/stream/kernel/time_column_tracker.h"
 
 namespace quorate::stream::kernel {
 
 // Returns the stream for this catalogue entry, or null for an ordinary table.
-[[nodiscard]] inline const Table* find_stream(const std::map<std::string, Table>& streams,
-                                              const duckdb::CatalogEntry& entry) {
+[[nodiscard]] inline const ConnectorTable* find_stream(
+    const std::map<std::string, ConnectorTable>& streams, const duckdb::CatalogEntry& entry) {
   const auto found = streams.find(entry.name.GetIdentifierName());
   if (found == streams.end() || found->second.id != entry.oid) {
     return nullptr;
@@ -42,14 +42,14 @@ namespace quorate::stream::kernel {
 }
 
 // Returns the stream that the clause scans, or null.
-[[nodiscard]] const Table* stream_of(const duckdb::LogicalOperator& clause,
-                                     const std::map<std::string, Table>& streams);
+[[nodiscard]] const ConnectorTable* stream_of(const duckdb::LogicalOperator& clause,
+                                              const std::map<std::string, ConnectorTable>& streams);
 [[nodiscard]] bool reads_changing_table(const duckdb::LogicalOperator& clause,
-                                        const std::map<std::string, Table>& streams);
+                                        const std::map<std::string, ConnectorTable>& streams);
 // Throws if the plan reads the rowid of a stream. This check must run before DuckDB's optimizer,
 // because an optimized count(*) reads the rowid and would be rejected by mistake.
 void refuse_row_ids(const duckdb::LogicalOperator& clause,
-                    const std::map<std::string, Table>& streams);
+                    const std::map<std::string, ConnectorTable>& streams);
 
 [[nodiscard]] duckdb::JoinType type_of_join(const duckdb::LogicalOperator& join);
 [[nodiscard]] bool is_equality(const duckdb::JoinCondition& condition);
@@ -64,7 +64,7 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
 
 // Returns a text that identifies the window. It becomes part of a node's signature, the string by
 // which the planner recognizes equal nodes and creates them only once.
-[[nodiscard]] inline std::string signature_of(const Window& window) {
+[[nodiscard]] inline std::string signature_of(const WindowSpec& window) {
   return " by " + std::to_string(window.size) + " " + std::to_string(window.slide) + " " +
          std::to_string(window.offset) + (window.is_whole ? " whole" : "");
 }
@@ -87,9 +87,9 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
 // its right table distinguishes it from an ASOF join that the user wrote.
 inline constexpr const char* kSystemTime = "$system_time";
 
-// NotStreamable: thrown if a query cannot emit rows before its input ends. The text says why, and
-// how to rewrite the query.
-struct NotStreamable {
+// NotStreamableError: thrown if a query cannot emit rows before its input ends. The text says why,
+// and how to rewrite the query.
+struct NotStreamableError {
   std::string text;
 };
 
@@ -97,11 +97,11 @@ class Planner {
  public:
   // Compiles `sql`, which reads its input from a table named "edge". The columns of that table are
   // named c0, c1 and so on, and have the types in `columns`.
-  using MakeQuery = std::function<std::shared_ptr<Query>(
+  using MakeQuery = std::function<std::shared_ptr<WindowQuery>(
       const duckdb::vector<duckdb::LogicalType>& columns, const std::string& sql)>;
   // `tables` are the streams. `used` receives the columns that the plan reads. `live` names the
   // unbounded streams; a query must not wait for these to end.
-  Planner(duckdb::Connection& connection, const std::map<std::string, Table>& tables,
+  Planner(duckdb::Connection& connection, const std::map<std::string, ConnectorTable>& tables,
           std::map<std::string, std::vector<bool>>& used, std::set<std::string> live,
           MakeQuery make_query)
       : connection_(connection),
@@ -111,8 +111,9 @@ class Planner {
         live_(std::move(live)),
         make_query_(std::move(make_query)) {}
 
-  // Throws a NotStreamable or an exception of DuckDB. REQUIRES: the types of the plan are resolved.
-  [[nodiscard]] std::vector<Node> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan);
+  // Throws a NotStreamableError or an exception of DuckDB. REQUIRES: the types of the plan are
+  // resolved.
+  [[nodiscard]] std::vector<PlanNode> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan);
 
   // The properties that a query's result inherits from its source tables. These
   // properties are needed when another query reads the result as a materialized view.
@@ -140,7 +141,7 @@ class Planner {
     duckdb::vector<duckdb::ColumnBinding> columns;
     duckdb::vector<duckdb::LogicalType> types;
   };
-  // A copy of a subtree of DuckDB's plan, while it is being turned into a Query. Inputs that
+  // A copy of a subtree of DuckDB's plan, while it is being turned into a WindowQuery. Inputs that
   // come from streaming nodes are replaced by placeholder scans. The expressions keep referring to
   // the original input columns until query_of() rebinds them to these scans.
   struct QueryDraft {
@@ -151,8 +152,8 @@ class Planner {
   // The result of apart() for a subplan that can run for each window separately. `windows`
   // has the window of each input. `times` says which columns are window bounds or event times.
   struct PerWindowPlan {
-    std::vector<Window> windows;
-    WindowColumns times;
+    std::vector<WindowSpec> windows;
+    TimeColumnTracker times;
   };
 
   // ---- Choosing operators
@@ -194,7 +195,7 @@ class Planner {
   void forget_times(const NodeOutput& flow);
 
   size_t map(size_t input, Expressions conditions, Expressions columns, std::string text);
-  size_t add(Node node, const std::string& signature);
+  size_t add(PlanNode node, const std::string& signature);
   [[nodiscard]] duckdb::unique_ptr<duckdb::Expression> resolve(const duckdb::Expression& expression,
                                                                const NodeOutput& input) const;
   // These functions return an expression for each column. columns_of() refers to a column by its
@@ -229,7 +230,7 @@ class Planner {
   [[nodiscard]] QueryDraft draft_of(const duckdb::LogicalOperator& clause);
   void add_scans(const duckdb::LogicalOperator& clause,
                  duckdb::unique_ptr<duckdb::LogicalOperator>& copy, QueryDraft& draft);
-  [[nodiscard]] std::shared_ptr<Query> query_of(QueryDraft draft, Expressions columns) const;
+  [[nodiscard]] std::shared_ptr<WindowQuery> query_of(QueryDraft draft, Expressions columns) const;
   // Rewrites a correlated subquery that reads streams into an ordinary join.
   void decorrelate(duckdb::LogicalComparisonJoin& join);
   void feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
@@ -238,13 +239,13 @@ class Planner {
   // ---- Operators that process rows in micro-batches (operators/mini_batch.h) --------------------
 
   NodeOutput update(duckdb::LogicalOperator& clause);
-  NodeOutput upsert(const Table& table, NodeOutput rows);
+  NodeOutput upsert(const ConnectorTable& table, NodeOutput rows);
   NodeOutput partitions(duckdb::LogicalOperator& clause, const Expressions& keys);
   NodeOutput updating_join(duckdb::LogicalOperator& clause);
   std::optional<NodeOutput> over(duckdb::LogicalOperator& clause);
   std::optional<NodeOutput> limit(duckdb::LogicalLimit& clause);
-  void add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys, Node& node);
-  NodeOutput add_rounds(Node node, NodeOutput result, duckdb::LogicalOperator& clause);
+  void add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys, PlanNode& node);
+  NodeOutput add_rounds(PlanNode node, NodeOutput result, duckdb::LogicalOperator& clause);
   [[nodiscard]] duckdb::unique_ptr<duckdb::Expression> hash_of(Expressions values) const;
   [[nodiscard]] Expressions keys_of_set(const duckdb::LogicalOperator& set,
                                         duckdb::LogicalOperator& input) const;
@@ -252,14 +253,14 @@ class Planner {
   // Turns off state_ttl for a node whose state is not keyed, because state expires key by key.
   // `grows` says that the node's state grows without bound. In that case, the function throws if
   // the user has set a TTL.
-  static void never_expire(Node& node, bool grows);
+  static void never_expire(PlanNode& node, bool grows);
   [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(
       const duckdb::vector<duckdb::BoundOrderByNode>& orders) const;
 
   // ---- Joins
 
   // The bounds of an interval join: lower <= right event time - left event time <= upper.
-  struct Interval {
+  struct IntervalJoinBounds {
     std::array<duckdb::ColumnBinding, 2> columns;
     Time lower = kBeginOfTime;
     Time upper = kEndOfTime;
@@ -269,27 +270,29 @@ class Planner {
   // Plans a clause that has one stream as input and processes each of its rows independently, such
   // as UNNEST or a join with an ordinary table.
   NodeOutput lookup(duckdb::LogicalOperator& clause, const std::string& text);
-  std::shared_ptr<Query> lookup_in_order(duckdb::LogicalOperator& clause);
-  Node join_node(QueryDraft draft, Expressions columns, const std::string& text);
+  std::shared_ptr<WindowQuery> lookup_in_order(duckdb::LogicalOperator& clause);
+  PlanNode join_node(QueryDraft draft, Expressions columns, const std::string& text);
   std::optional<NodeOutput> as_of_join(duckdb::LogicalComparisonJoin& join);
   // Returns the right table of an ASOF join if that table is a changelog with an event time, or
   // null.
-  [[nodiscard]] const Table* versioned_table(const duckdb::LogicalOperator& join) const;
+  [[nodiscard]] const ConnectorTable* versioned_table(const duckdb::LogicalOperator& join) const;
   void cut_versioned(duckdb::LogicalComparisonJoin& join);
-  [[nodiscard]] Node join_versions(duckdb::LogicalComparisonJoin& join, const Table& table);
-  void join_periods(duckdb::LogicalComparisonJoin& join, const Table& table);
-  [[nodiscard]] NodeOutput periods(duckdb::LogicalGet& scan, const Table& table);
-  NodeOutput interval_join(duckdb::LogicalComparisonJoin& join, const Interval& interval);
-  Node interval_node(duckdb::LogicalComparisonJoin& join, Interval interval, duckdb::JoinType type,
-                     bool is_swapped);
-  [[nodiscard]] std::optional<Interval> interval_of(
+  [[nodiscard]] PlanNode join_versions(duckdb::LogicalComparisonJoin& join,
+                                       const ConnectorTable& table);
+  void join_periods(duckdb::LogicalComparisonJoin& join, const ConnectorTable& table);
+  [[nodiscard]] NodeOutput periods(duckdb::LogicalGet& scan, const ConnectorTable& table);
+  NodeOutput interval_join(duckdb::LogicalComparisonJoin& join, const IntervalJoinBounds& interval);
+  PlanNode interval_node(duckdb::LogicalComparisonJoin& join, IntervalJoinBounds interval,
+                         duckdb::JoinType type, bool is_swapped);
+  [[nodiscard]] std::optional<IntervalJoinBounds> interval_of(
       const duckdb::LogicalComparisonJoin& join) const;
   [[nodiscard]] bool matches_only_past(const duckdb::JoinCondition& condition) const;
   // Returns the event time column of one side of a join, and how long its rows are retained.
-  [[nodiscard]] Window event_time_in(const NodeOutput& input) const;
-  [[nodiscard]] Window event_time_at(const duckdb::ColumnBinding& column, NodeOutput input) const;
+  [[nodiscard]] WindowSpec event_time_in(const NodeOutput& input) const;
+  [[nodiscard]] WindowSpec event_time_at(const duckdb::ColumnBinding& column,
+                                         NodeOutput input) const;
   void keep_newest(const duckdb::LogicalComparisonJoin& join, const NodeOutput& right,
-                   Node& node) const;
+                   PlanNode& node) const;
   // Returns true if the rows of this side (0: left, 1: right) can be joined one at a time, without
   // knowing the other rows of that side. That holds for the left side of a LEFT JOIN, for example,
   // but not for its right side.
@@ -298,13 +301,13 @@ class Planner {
   [[nodiscard]] static std::array<Expressions, 2> keys_of_join(const duckdb::LogicalOperator& join);
   [[nodiscard]] static std::string text_of_join(const duckdb::LogicalOperator& join);
   // Appends the session start and end to the input. Returns the index of the start column.
-  size_t add_session(const Session& session, NodeOutput& input);
+  size_t add_session(const SessionWindowCall& session, NodeOutput& input);
 
   // ---- Aggregates
 
   std::optional<NodeOutput> aggregate(duckdb::LogicalAggregate& clause, NodeOutput& input);
   // Detects queries that use only the rows with the highest count in each window of an aggregation.
-  // Sets Node::largest on that aggregation, so that it drops the other rows early.
+  // Sets PlanNode::largest on that aggregation, so that it drops the other rows early.
   void find_max_filter(const duckdb::LogicalOperator& clause);
   void note_max_filter(const duckdb::LogicalComparisonJoin& join, const duckdb::Expression& value,
                        const duckdb::Expression& largest);
@@ -324,21 +327,21 @@ class Planner {
   void choose_window(const duckdb::LogicalAggregate& clause, NodeOutput& input);
   [[nodiscard]] std::optional<TimeColumn> window_of(const duckdb::Expression& group) const;
   [[nodiscard]] Expressions arrange_keys(const duckdb::LogicalAggregate& clause,
-                                         const NodeOutput& input, Aggregation& aggregation) const;
+                                         const NodeOutput& input, GroupBySpec& aggregation) const;
   void arrange_arguments(const duckdb::LogicalAggregate& clause, const NodeOutput& input,
-                         Aggregation& aggregation, Expressions& arranged) const;
+                         GroupBySpec& aggregation, Expressions& arranged) const;
   NodeOutput arrange_result(duckdb::LogicalAggregate& clause, size_t node, size_t keys);
 
   duckdb::Connection& connection_;
   duckdb::ClientContext& context_;
-  const std::map<std::string, Table>& tables_;
+  const std::map<std::string, ConnectorTable>& tables_;
   std::map<std::string, std::vector<bool>>& used_;
   const std::set<std::string> live_;
   const MakeQuery make_query_;
 
-  WindowColumns times_;
+  TimeColumnTracker times_;
   SourceProperties inherited_;
-  std::vector<Node> nodes_;
+  std::vector<PlanNode> nodes_;
   // The index of each node by its signature, a text that describes what the node computes. Equal
   // subplans have equal signatures, and so are computed only once.
   std::map<std::string, size_t> known_;

@@ -31,7 +31,7 @@ bool is_column(const duckdb::Expression& expression, const duckdb::ColumnBinding
 // If the condition is an equality on a PRIMARY KEY column, returns that column's index in the scan.
 // A cast between integer types is allowed, because different keys stay different under it.
 std::optional<size_t> key_column(const duckdb::JoinCondition& condition, duckdb::LogicalGet& scan,
-                                 const Table& table) {
+                                 const ConnectorTable& table) {
   if (!is_equality(condition)) {
     return std::nullopt;
   }
@@ -87,7 +87,7 @@ std::string partition_of(const std::set<size_t>& keys) {
 //
 // In an upsert stream, a deletion often has the same timestamp as the row that it deletes. That
 // would mean that the row was never valid, so the query raises an error for such a deletion.
-std::string versions_sql(const Table& table, size_t count, const std::set<size_t>& keys,
+std::string versions_sql(const ConnectorTable& table, size_t count, const std::set<size_t>& keys,
                          const std::string& from = "(SELECT * FROM edge)",
                          const std::string& more = "") {
   const auto name = [](size_t column) { return "c" + std::to_string(column); };
@@ -118,7 +118,7 @@ std::string versions_sql(const Table& table, size_t count, const std::set<size_t
 
 // Returns SQL that computes the start and end of each row version's validity period. Its input has
 // the changes of each key in arrival order, with the hash of the key as an extra column.
-std::string periods_sql(const Table& table, size_t count, const std::set<size_t>& keys) {
+std::string periods_sql(const ConnectorTable& table, size_t count, const std::set<size_t>& keys) {
   const std::string deletes = "c" + std::to_string(count - 1);
   const std::string last = "c" + std::to_string(count);
   const std::string numbered = "(SELECT * RENAME (" + last +
@@ -183,7 +183,7 @@ std::optional<Planner::NodeOutput> Planner::join(duckdb::LogicalOperator& clause
     // cannot retract rows, so the caller falls back to updating_join().
     return std::nullopt;
   }
-  Node node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
+  PlanNode node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
   node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
   node.compares_all_pairs = compares_all_pairs(clause);
   NodeOutput flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
@@ -199,7 +199,7 @@ Planner::NodeOutput Planner::lookup(duckdb::LogicalOperator& clause, const std::
     flow = as_updating(flow);
   }
   nodes_.push_back(join_node(std::move(draft), names_of(flow), text));
-  nodes_.back().kind = Node::Kind::kLookup;
+  nodes_.back().kind = PlanNode::Kind::kLookup;
   if (!flow.is_updating() && clause.type != duckdb::LogicalOperatorType::LOGICAL_UNNEST) {
     auto in_order = lookup_in_order(clause);
     nodes_.back().in_order = std::move(in_order);
@@ -210,7 +210,7 @@ Planner::NodeOutput Planner::lookup(duckdb::LogicalOperator& clause, const std::
 // A lookup joins a stream with a table. Returns a variant of its query that keeps the order of the
 // stream's rows, by sorting on an extra column with the row number. Otherwise DuckDB may return
 // them in the other table's order.
-std::shared_ptr<Query> Planner::lookup_in_order(duckdb::LogicalOperator& clause) {
+std::shared_ptr<WindowQuery> Planner::lookup_in_order(duckdb::LogicalOperator& clause) {
   NodeOutput& input = *flows_below(clause)[0];
   const NodeOutput before = input;
   input.add(own_column(1), duckdb::LogicalType::BIGINT);
@@ -225,9 +225,9 @@ std::shared_ptr<Query> Planner::lookup_in_order(duckdb::LogicalOperator& clause)
   return query_of(std::move(draft), names_of(clause));
 }
 
-Node Planner::join_node(QueryDraft draft, Expressions columns, const std::string& text) {
-  Node node;
-  node.kind = Node::Kind::kJoin;
+PlanNode Planner::join_node(QueryDraft draft, Expressions columns, const std::string& text) {
+  PlanNode node;
+  node.kind = PlanNode::Kind::kJoin;
   node.text = text;
   for (const NodeOutput& input : draft.inputs) {
     node.inputs.push_back(input.node);
@@ -244,12 +244,12 @@ std::optional<Planner::NodeOutput> Planner::as_of_join(duckdb::LogicalComparison
   if (condition == join.conditions.end() || !is_linear(join, 0)) {
     return std::nullopt;
   }
-  const Table* const table = versioned_table(join);
+  const ConnectorTable* const table = versioned_table(join);
   const auto left = condition->GetLHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
   const auto right = table ? version_time()
                            : condition->GetRHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
-  Node node = table ? join_versions(join, *table)
-                    : join_node(draft_of(join), names_of(join), text_of_join(join));
+  PlanNode node = table ? join_versions(join, *table)
+                        : join_node(draft_of(join), names_of(join), text_of_join(join));
   const std::vector<NodeOutput*> inputs = flows_below(join);
   node.left_waits = true;
   node.windows = {event_time_at(left, *inputs[0]), event_time_at(right, *inputs[1])};
@@ -264,13 +264,13 @@ std::optional<Planner::NodeOutput> Planner::as_of_join(duckdb::LogicalComparison
   return flow;
 }
 
-const Table* Planner::versioned_table(const duckdb::LogicalOperator& join) const {
+const ConnectorTable* Planner::versioned_table(const duckdb::LogicalOperator& join) const {
   if (join.type != duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN) {
     return nullptr;
   }
   const duckdb::LogicalOperator& right = *join.children[1];
   const bool is_filter = right.type == duckdb::LogicalOperatorType::LOGICAL_FILTER;
-  const Table* const table = stream_of(is_filter ? *right.children[0] : right, tables_);
+  const ConnectorTable* const table = stream_of(is_filter ? *right.children[0] : right, tables_);
   if (table && table->is_changing && !table->is_view && !table->event_time.empty()) {
     return table;
   }
@@ -294,7 +294,7 @@ void Planner::cut_versioned(duckdb::LogicalComparisonJoin& join) {
 // Joins each left row with the version of the right row that was valid at the left row's time. The
 // version is chosen by key and time alone. If that version is a deletion or fails another join
 // condition, the left row has no match.
-Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& table) {
+PlanNode Planner::join_versions(duckdb::LogicalComparisonJoin& join, const ConnectorTable& table) {
   const std::string text = text_of_join(join) + " with the versions of " + table.name;
   const bool is_usable =
       !is_volatile(join) && (join.join_type == JoinType::INNER || join.join_type == JoinType::LEFT);
@@ -340,7 +340,7 @@ Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& ta
     filter->children.push_back(std::move(draft.plan));
     draft.plan = std::move(filter);
   }
-  Node node = join_node(std::move(draft), std::move(columns), text);
+  PlanNode node = join_node(std::move(draft), std::move(columns), text);
   auto types = changes.types;
   types.push_back(duckdb::LogicalType::BIGINT);
   node.versions = make_query_(types, versions_sql(table, changes.types.size(), keys));
@@ -350,7 +350,7 @@ Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& ta
 // Rewrites a temporal join (FOR SYSTEM_TIME AS OF) as an ordinary join, which matches the time of
 // each left row against the validity periods of the right table's row versions. This is needed
 // where an ASOF join does not work: if left rows can be retracted, or if several keys can match.
-void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const Table& table) {
+void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const ConnectorTable& table) {
   auto& scan = join.children[1]->Cast<duckdb::LogicalGet>();
   duckdb::JoinCondition* time = nullptr;
   std::set<size_t> keys;
@@ -381,7 +381,7 @@ void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const Table& tab
 // Returns the row versions of a changelog table, each with the period in which it was valid.
 // Deletions yield no row. The start and end of the period are the last two columns before the
 // retraction flag.
-Planner::NodeOutput Planner::periods(duckdb::LogicalGet& scan, const Table& table) {
+Planner::NodeOutput Planner::periods(duckdb::LogicalGet& scan, const ConnectorTable& table) {
   NodeOutput flow = flows_.at(&scan);
   const size_t count = flow.types.size();
   std::set<size_t> keys;
@@ -395,8 +395,8 @@ Planner::NodeOutput Planner::periods(duckdb::LogicalGet& scan, const Table& tabl
       values.push_back(std::move(names_of(flow)[i]));
     }
   }
-  Node node;
-  node.kind = Node::Kind::kPartitions;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kPartitions;
   node.text = "periods of the versions of " + table.name;
   node.is_updating = true;
   add_keyed_input(scan, values, node);
@@ -419,13 +419,13 @@ Planner::NodeOutput Planner::periods(duckdb::LogicalGet& scan, const Table& tabl
 // matching pairs immediately. For each side of an outer join, a separate anti join emits the
 // unmatched rows once no match can arrive any more. The result is the union of these joins.
 Planner::NodeOutput Planner::interval_join(duckdb::LogicalComparisonJoin& join,
-                                           const Interval& interval) {
+                                           const IntervalJoinBounds& interval) {
   const JoinType type = join.join_type;
   const bool pads[] = {type == JoinType::LEFT || type == JoinType::OUTER,
                        type == JoinType::RIGHT || type == JoinType::OUTER};
   std::vector<size_t> parts;
   const auto add_part = [&](JoinType part, bool is_swapped) {
-    Node node = interval_node(join, interval, part, is_swapped);
+    PlanNode node = interval_node(join, interval, part, is_swapped);
     node.counts_late = parts.empty();
     parts.push_back(nodes_.size());
     nodes_.push_back(std::move(node));
@@ -449,8 +449,8 @@ Planner::NodeOutput Planner::interval_join(duckdb::LogicalComparisonJoin& join,
   return flow;
 }
 
-Node Planner::interval_node(duckdb::LogicalComparisonJoin& join, Interval interval, JoinType type,
-                            bool is_swapped) {
+PlanNode Planner::interval_node(duckdb::LogicalComparisonJoin& join, IntervalJoinBounds interval,
+                                JoinType type, bool is_swapped) {
   QueryDraft draft = draft_of(join);
   auto& copy = draft.plan->Cast<duckdb::LogicalComparisonJoin>();
   copy.join_type = type;
@@ -474,10 +474,10 @@ Node Planner::interval_node(duckdb::LogicalComparisonJoin& join, Interval interv
       columns[i] = constant(duckdb::Value(join.types[i]));
     }
   }
-  std::vector<Window> windows = {event_time_at(interval.columns[0], draft.inputs[0]),
-                                 event_time_at(interval.columns[1], draft.inputs[1])};
+  std::vector<WindowSpec> windows = {event_time_at(interval.columns[0], draft.inputs[0]),
+                                     event_time_at(interval.columns[1], draft.inputs[1])};
   const std::string text = text_of_join(copy);
-  Node node = join_node(std::move(draft), std::move(columns), text);
+  PlanNode node = join_node(std::move(draft), std::move(columns), text);
   node.is_interval = true;
   node.left_waits = type != JoinType::INNER;
   node.delay = std::max<Time>({interval.upper, node.left_waits ? 0 : -interval.lower, 0});
@@ -489,13 +489,13 @@ Node Planner::interval_node(duckdb::LogicalComparisonJoin& join, Interval interv
   return node;
 }
 
-std::optional<Planner::Interval> Planner::interval_of(
+std::optional<Planner::IntervalJoinBounds> Planner::interval_of(
     const duckdb::LogicalComparisonJoin& join) const {
   using Type = duckdb::ExpressionType;
   if (!is_null_safe(join)) {
     return std::nullopt;
   }
-  std::vector<Interval> found;  // the bounds found so far for each pair of time columns
+  std::vector<IntervalJoinBounds> found;  // the bounds found so far for each pair of time columns
   for (const duckdb::JoinCondition& condition : join.conditions) {
     const auto left = condition.IsComparison() ? shift_of(condition.GetLHS()) : std::nullopt;
     const auto right = left ? shift_of(condition.GetRHS()) : std::nullopt;
@@ -503,10 +503,11 @@ std::optional<Planner::Interval> Planner::interval_of(
       continue;
     }
     const std::array columns = {left->column, right->column};
-    auto known = std::find_if(found.begin(), found.end(),
-                              [&](const Interval& one) { return one.columns == columns; });
+    auto known = std::find_if(found.begin(), found.end(), [&](const IntervalJoinBounds& one) {
+      return one.columns == columns;
+    });
     if (known == found.end()) {
-      known = found.insert(known, Interval{columns});
+      known = found.insert(known, IntervalJoinBounds{columns});
     }
     const Type type = condition.GetComparisonType();
     if (is_equality(condition) || type == Type::COMPARE_LESSTHAN ||
@@ -573,16 +574,16 @@ bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
           (right->kind == TimeColumn::Kind::kEnd && !right->names_session()));
 }
 
-Window Planner::event_time_in(const NodeOutput& input) const {
+WindowSpec Planner::event_time_in(const NodeOutput& input) const {
   const auto found = std::find_if(input.columns.begin(), input.columns.end(),
                                   [this](const auto& one) { return times_.is_event_time(one); });
   if (found == input.columns.end()) {
-    return Window();
+    return WindowSpec();
   }
   return event_time_at(*found, input);
 }
 
-Window Planner::event_time_at(const duckdb::ColumnBinding& column, NodeOutput input) const {
+WindowSpec Planner::event_time_at(const duckdb::ColumnBinding& column, NodeOutput input) const {
   return {.size = times_.is_event_time(column) ? times_.of(column)->size : 0,
           .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
 }
@@ -592,7 +593,7 @@ Window Planner::event_time_at(const duckdb::ColumnBinding& column, NodeOutput in
 // can still match them. If the join has conditions besides keys and event time, older rows can
 // match too, so this function turns discarding off.
 void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const NodeOutput& right,
-                          Node& node) const {
+                          PlanNode& node) const {
   Expressions columns = columns_of(right);
   std::string keys;
   for (const duckdb::JoinCondition& condition : join.conditions) {
@@ -625,7 +626,7 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const NodeO
 
 // Adds the node that finds sessions. A session is a sequence of rows with the same key, in which
 // each row follows the previous one within the gap.
-size_t Planner::add_session(const Session& session, NodeOutput& input) {
+size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input) {
   const auto time = times_.of(session.time);
   if (!time || time->kind != TimeColumn::Kind::kEvent) {
     throw duckdb::BinderException(
@@ -645,8 +646,8 @@ size_t Planner::add_session(const Session& session, NodeOutput& input) {
   const std::string gap = "to_microseconds(" + std::to_string(session.gap) + ")";
   const std::string by_time = " OVER (PARTITION BY " + key + " ORDER BY " + at;
 
-  Node node;
-  node.kind = Node::Kind::kSession;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kSession;
   node.text =
       "sessions with gaps of up to " + duckdb::Value::INTERVAL(0, 0, session.gap).ToString();
   node.windows = {{session.gap, session.gap, types.size() - 2, 0, false}};
@@ -928,18 +929,19 @@ Planner::NodeOutput Planner::update(duckdb::LogicalOperator& clause) {
         // node.
         return flows_.at(&below);
       }
-      throw NotStreamable{
+      throw NotStreamableError{
           "ORDER BY needs all rows. Leave it out, add a LIMIT, or order by the event time"};
     default:
-      throw NotStreamable{"the clause " + clause.GetName() +
-                          " needs all rows. Write it with joins, GROUP BY and window functions"};
+      throw NotStreamableError{
+          "the clause " + clause.GetName() +
+          " needs all rows. Write it with joins, GROUP BY and window functions"};
   }
 }
 
 // Makes `clause` an input of `node`, which stores rows by the hash of `keys`. A projection appends
 // that hash to each row. The description of the clause's output in flows_ gets the hash column too.
 void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys,
-                              Node& node) {
+                              PlanNode& node) {
   NodeOutput& input = flows_.at(&clause);
   expand(input);
   Expressions values;
@@ -996,8 +998,8 @@ duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) cons
 // node extends the TTL. A window emits nothing until it closes, so even a busy key looks idle for
 // that long.
 Time Planner::ttl_of(size_t node) const {
-  const Node& one = nodes_[node];
-  Time longest = one.kind == Node::Kind::kSource ? tables_.at(one.table).state_ttl : 0;
+  const PlanNode& one = nodes_[node];
+  Time longest = one.kind == PlanNode::Kind::kSource ? tables_.at(one.table).state_ttl : 0;
   for (const size_t input : one.inputs) {
     const Time ttl = ttl_of(input);
     if (ttl == 0) {
@@ -1005,15 +1007,15 @@ Time Planner::ttl_of(size_t node) const {
     }
     longest = std::max(longest, ttl);
   }
-  const bool is_window = one.kind == Node::Kind::kAggregate || one.kind == Node::Kind::kQuery ||
-                         one.kind == Node::Kind::kSession;
+  const bool is_window = one.kind == PlanNode::Kind::kAggregate ||
+                         one.kind == PlanNode::Kind::kQuery || one.kind == PlanNode::Kind::kSession;
   if (is_window && longest > 0) {
     return longest + one.windows[0].size + one.windows[0].slide;
   }
   return longest;
 }
 
-void Planner::never_expire(Node& node, bool grows) {
+void Planner::never_expire(PlanNode& node, bool grows) {
   if (grows && std::any_of(node.ttls.begin(), node.ttls.end(), [](Time ttl) { return ttl > 0; })) {
     throw duckdb::BinderException(
         "state_ttl expires idle keys, but the step '%s' has no key, so its state would grow "
@@ -1026,9 +1028,9 @@ void Planner::never_expire(Node& node, bool grows) {
 
 // Adds the node that keeps the newest row of each key of a changing table.
 // REQUIRES: the last columns of `rows` are the key columns, followed by the deletion flag.
-Planner::NodeOutput Planner::upsert(const Table& table, NodeOutput rows) {
-  Node node;
-  node.kind = Node::Kind::kUpsert;
+Planner::NodeOutput Planner::upsert(const ConnectorTable& table, NodeOutput rows) {
+  PlanNode node;
+  node.kind = PlanNode::Kind::kUpsert;
   node.text = "newest row of each key";
   Expressions columns = columns_of(rows);
   Expressions keys;
@@ -1048,7 +1050,7 @@ Planner::NodeOutput Planner::upsert(const Table& table, NodeOutput rows) {
 
 Planner::NodeOutput Planner::partitions(duckdb::LogicalOperator& clause, const Expressions& keys) {
   if (!are_repeatable(keys)) {
-    throw NotStreamable{
+    throw NotStreamableError{
         "the keys of GROUP BY, PARTITION BY and DISTINCT ON must be the same each time they are "
         "computed. Call get_key(), now() and functions in Python in a subquery, and use its "
         "column"};
@@ -1062,8 +1064,8 @@ Planner::NodeOutput Planner::partitions(duckdb::LogicalOperator& clause, const E
       clause.children[0]->type == ClauseType::LOGICAL_ORDER_BY &&
       clause.Cast<duckdb::LogicalLimit>().offset_val.Type() == duckdb::LimitNodeType::UNSET &&
       clause.Cast<duckdb::LogicalLimit>().limit_val.Type() == duckdb::LimitNodeType::CONSTANT_VALUE;
-  Node node;
-  node.kind = Node::Kind::kPartitions;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kPartitions;
   node.text = title_of(clause, *inputs[0]);
   // If input rows are never retracted, a row that a top-n or DISTINCT has eliminated can never
   // enter the result again. The operator then stores only its result, not all input rows.
@@ -1100,7 +1102,7 @@ Planner::NodeOutput Planner::partitions(duckdb::LogicalOperator& clause, const E
 
 // Appends `node` to the plan, followed by a projection to the columns of `clause`. `result` lists
 // the node's output columns, without the retraction flag.
-Planner::NodeOutput Planner::add_rounds(Node node, NodeOutput result,
+Planner::NodeOutput Planner::add_rounds(PlanNode node, NodeOutput result,
                                         duckdb::LogicalOperator& clause) {
   NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
   if (node.is_updating) {
@@ -1176,7 +1178,7 @@ std::optional<Planner::NodeOutput> Planner::over(duckdb::LogicalOperator& clause
   const bool is_order = clause.type == ClauseType::LOGICAL_ORDER_BY;
   const auto column = time_order(is_order ? clause.Cast<duckdb::LogicalOrder>().orders
                                           : over_of(clause.expressions[0]).OrderBy());
-  Node node;
+  PlanNode node;
   const Expressions keys = is_order ? Expressions() : common_partitions(clause);
   for (const auto& call : clause.expressions) {
     if (time_order(over_of(call).OrderBy()) != column || !add_needs(over_of(call), node.memory)) {
@@ -1192,7 +1194,7 @@ std::optional<Planner::NodeOutput> Planner::over(duckdb::LogicalOperator& clause
       clause.expressions[0]->GetExpressionType() != duckdb::ExpressionType::WINDOW_RANK_DENSE) {
     node.memory = {.first = static_cast<size_t>(*rank_max)};
   }
-  node.kind = Node::Kind::kOver;
+  node.kind = PlanNode::Kind::kOver;
   node.text = title_of(clause, *clause.children[0]);
   add_keyed_input(*clause.children[0], keys, node);
   if (keys.empty() || !is_live(clause)) {
@@ -1236,8 +1238,8 @@ std::optional<Planner::NodeOutput> Planner::limit(duckdb::LogicalLimit& clause) 
   }
   NodeOutput flow = flows_.at(clause.children[0].get());
   expand(flow);
-  Node node;
-  node.kind = Node::Kind::kLimit;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kLimit;
   node.offset = has_offset ? clause.offset_val.GetConstantValue() : 0;
   node.limit = clause.limit_val.GetConstantValue();
   node.text = title_of(clause, *clause.children[0]);
@@ -1251,19 +1253,19 @@ std::optional<Planner::NodeOutput> Planner::limit(duckdb::LogicalLimit& clause) 
 Planner::NodeOutput Planner::updating_join(duckdb::LogicalOperator& clause) {
   const bool is_as_of = clause.type == ClauseType::LOGICAL_ASOF_JOIN;
   if (is_volatile(clause)) {
-    throw NotStreamable{
+    throw NotStreamableError{
         "a join that emits updates needs a deterministic condition. Compute non-deterministic "
         "values in a subquery"};
   }
   if (is_as_of) {
-    throw NotStreamable{
+    throw NotStreamableError{
         "an ASOF JOIN needs left.time >= right.time between event times, and left rows that do "
         "not change. If the right rows change, they must come directly from a table with a PRIMARY "
         "KEY and the option watermark"};
   }
   const auto keys = keys_of_join(clause);
-  Node node;
-  node.kind = Node::Kind::kUpdatingJoin;
+  PlanNode node;
+  node.kind = PlanNode::Kind::kUpdatingJoin;
   node.compares_all_pairs = compares_all_pairs(clause) && !is_fixed(*clause.children[0]) &&
                             !is_fixed(*clause.children[1]);
   node.text = text_of_join(clause);

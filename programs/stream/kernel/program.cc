@@ -6,7 +6,7 @@
 #include <duckdb/transaction/meta_transaction.hpp>
 
 #include "programs/stream/kernel/batch.h"
-#include "programs/stream/kernel/function_text.h"
+#include "programs/stream/kernel/function_statement.h"
 #include "programs/stream/kernel/guarded.h"
 #include "programs/stream/kernel/program_body.h"
 
@@ -239,11 +239,11 @@ duckdb::DataChunk* FilterProject::Body::compute(duckdb::DataChunk& input) {
   return &output_;
 }
 
-Query::Query(std::unique_ptr<Body> body) : body_(std::move(body)) {}
-Query::~Query() = default;
+WindowQuery::WindowQuery(std::unique_ptr<Body> body) : body_(std::move(body)) {}
+WindowQuery::~WindowQuery() = default;
 
-std::vector<Rows> Query::make_inputs() const {
-  std::vector<Rows> inputs;
+std::vector<RowBuffer> WindowQuery::make_inputs() const {
+  std::vector<RowBuffer> inputs;
   for (const auto& [index, types] : body_->inputs) {
     duckdb::ClientContext& context = *body_->connection.context;
     inputs.emplace_back(context, std::make_unique<duckdb::ColumnDataCollection>(context, types));
@@ -255,8 +255,8 @@ namespace {
 
 // A query is planned once, with placeholders for its input tables, and then run on different rows.
 // Replaces the placeholders by scans of `inputs`.
-void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const Query::Body& body,
-             const std::vector<const Rows*>& inputs) {
+void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const WindowQuery::Body& body,
+             const std::vector<const RowBuffer*>& inputs) {
   for (auto& child : plan->children) {
     connect(child, body, inputs);
   }
@@ -275,7 +275,8 @@ void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const Query::Bod
 
 }  // namespace
 
-Status Query::run(const std::vector<const Rows*>& inputs, const BatchVisitor& visit) const {
+Status WindowQuery::run(const std::vector<const RowBuffer*>& inputs,
+                        const BatchVisitor& visit) const {
   Status result;
   const Status run = guarded([&] {
     // Execution consumes a plan, so each run needs a copy.

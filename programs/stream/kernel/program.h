@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The compiled clauses of a SQL query: FilterProject, FilterProjectChain and Query. Operators run
-// them on batches of rows.
+// The compiled clauses of a SQL query: FilterProject, FilterProjectChain and WindowQuery. Operators
+// run them on batches of rows.
 #pragma once
 
 #include <algorithm>
@@ -60,15 +60,16 @@ class FilterProjectChain {
 
 // A SQL query over all rows of one window. It runs the clauses that cannot work batch by batch,
 // such as joins, ranking and sorting.
-class Query {
+class WindowQuery {
  public:
   struct Body;
-  explicit Query(std::unique_ptr<Body> body);
-  ~Query();
+  explicit WindowQuery(std::unique_ptr<Body> body);
+  ~WindowQuery();
 
   // Returns an empty row buffer for each input of the query. Fill them and pass them to run().
-  [[nodiscard]] std::vector<Rows> make_inputs() const;
-  [[nodiscard]] Status run(const std::vector<const Rows*>& inputs, const BatchVisitor& visit) const;
+  [[nodiscard]] std::vector<RowBuffer> make_inputs() const;
+  [[nodiscard]] Status run(const std::vector<const RowBuffer*>& inputs,
+                           const BatchVisitor& visit) const;
 
  private:
   const std::unique_ptr<Body> body_;

@@ -8,7 +8,7 @@
 
 #include "programs/stream/kernel/duckdb.h"
 #include "programs/stream/kernel/program.h"
-#include "programs/stream/kernel/row_format.h"
+#include "programs/stream/kernel/row_codec.h"
 
 namespace quorate::stream::kernel {
 
@@ -61,16 +61,16 @@ struct FilterProject::Body {
   bool is_volatile_ = false;
 };
 
-struct RowFormat::Body {
+struct RowCodec::Body {
   duckdb::vector<duckdb::LogicalType> types;
 };
-[[nodiscard]] inline RowFormat format_of(duckdb::vector<duckdb::LogicalType> types) {
-  return RowFormat(std::make_shared<const RowFormat::Body>(RowFormat::Body{std::move(types)}));
+[[nodiscard]] inline RowCodec format_of(duckdb::vector<duckdb::LogicalType> types) {
+  return RowCodec(std::make_shared<const RowCodec::Body>(RowCodec::Body{std::move(types)}));
 }
 
-// The keys and aggregate functions of one GROUP BY. The GroupStates objects, which hold the
+// The keys and aggregate functions of one GROUP BY. The GroupByState objects, which hold the
 // aggregate states of the individual windows, all share this description.
-struct Aggregation {
+struct GroupBySpec {
   duckdb::ClientContext& context;
   duckdb::vector<duckdb::LogicalType> keys;  // at least one; a constant if there is no GROUP BY
   // The types of the arguments of all functions in order, followed by one BOOLEAN per FILTER
@@ -84,9 +84,9 @@ struct Aggregation {
 };
 
 // Returns two row formats: first for the aggregation's results, then for its intermediate states.
-[[nodiscard]] std::vector<RowFormat> formats_of(const Aggregation& aggregation);
+[[nodiscard]] std::vector<RowCodec> formats_of(const GroupBySpec& aggregation);
 
-struct Query::Body {
+struct WindowQuery::Body {
   duckdb::Connection& connection;
   duckdb::unique_ptr<duckdb::LogicalOperator> plan;
   // The table index and column types of each input scan in the plan.

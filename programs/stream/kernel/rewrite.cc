@@ -165,8 +165,8 @@ int rating_of(const duckdb::Expression& condition) {
   return is_equality ? 2 : 1;
 }
 
-// JoinTree: the inputs and conditions of adjacent inner joins, which may run in any order.
-struct JoinTree {
+// The inputs and conditions of adjacent inner joins, which may run in any order.
+struct FlattenedJoins {
   std::vector<Clause*> inputs;
   std::vector<Condition> conditions;
   // The score of the current join order; higher is better. Each join adds 2 if it has an equality
@@ -222,7 +222,7 @@ struct JoinTree {
 // Reorders inner joins to avoid cross products. Reordering changes the order of the output columns.
 // It is therefore skipped if a parent operator selects columns by position (`is_positional`).
 void order_joins(Clause& clause, bool is_positional) {
-  JoinTree tree;
+  FlattenedJoins tree;
   tree.add(clause);
   if (tree.inputs.size() == 1) {
     const bool is_projection = clause->type == duckdb::LogicalOperatorType::LOGICAL_PROJECTION;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// An incremental snapshot of Rows records the changes since the previous snapshot: first the
+// An incremental snapshot of RowBuffer records the changes since the previous snapshot: first the
 // remove() calls, then any new rows. Each remove() call is stored as the number of removed rows,
 // followed by their delta-encoded indexes.
 #include <algorithm>
@@ -56,8 +56,8 @@ void write_removals(const std::vector<std::vector<uint64_t>>& removals, Writer& 
   }
 }
 
-// Replays one Rows::remove() call from an incremental snapshot. `numbers` lists the restored rows
-// that still exist. Reads the positions of the removed rows, and erases them from `numbers`.
+// Replays one RowBuffer::remove() call from an incremental snapshot. `numbers` lists the restored
+// rows that still exist. Reads the positions of the removed rows, and erases them from `numbers`.
 void apply_removal(Reader& reader, std::vector<uint64_t>& numbers) {
   uint64_t place = 0;
   for (uint64_t left = reader.count(1); left > 0; --left) {
@@ -73,21 +73,21 @@ void apply_removal(Reader& reader, std::vector<uint64_t>& numbers) {
 
 }  // namespace
 
-Rows::Rows(duckdb::ClientContext& context, std::unique_ptr<ColumnDataCollection> rows)
+RowBuffer::RowBuffer(duckdb::ClientContext& context, std::unique_ptr<ColumnDataCollection> rows)
     : context_(&context), rows_(std::move(rows)) {}
-Rows::~Rows() = default;
-Rows::Rows(Rows&&) noexcept = default;
-Rows& Rows::operator=(Rows&&) noexcept = default;
+RowBuffer::~RowBuffer() = default;
+RowBuffer::RowBuffer(RowBuffer&&) noexcept = default;
+RowBuffer& RowBuffer::operator=(RowBuffer&&) noexcept = default;
 
-size_t Rows::count() const { return rows_->Count(); }
+size_t RowBuffer::count() const { return rows_->Count(); }
 
-size_t Rows::bytes() const { return rows_->SizeInBytes(); }
+size_t RowBuffer::bytes() const { return rows_->SizeInBytes(); }
 
-Status Rows::push(Batch& batch) {
+Status RowBuffer::push(Batch& batch) {
   return guarded([&] { rows_->Append(batch.chunk()); });
 }
 
-Status Rows::each(const BatchVisitor& visit) const {
+Status RowBuffer::each(const BatchVisitor& visit) const {
   Status result;
   const Status scan = guarded([&] {
     duckdb::ColumnDataScanState state;
@@ -105,14 +105,14 @@ Status Rows::each(const BatchVisitor& visit) const {
   return scan;
 }
 
-void Rows::clear() {
+void RowBuffer::clear() {
   rows_->Reset();
   is_new_ = true;
   saved_ = 0;
   removals_.clear();
 }
 
-Status Rows::remove(const Pick& pick, Rows& removed) {
+Status RowBuffer::remove(const Pick& pick, RowBuffer& removed) {
   auto rest = std::make_unique<ColumnDataCollection>(*context_, rows_->Types());
   // Snapshots are incremental, so the next one must record the removal of rows that were already
   // saved. These are the indexes of those rows.
@@ -147,7 +147,7 @@ Status Rows::remove(const Pick& pick, Rows& removed) {
 }
 
 // Copies the rows that the snapshot must contain, so that another thread can serialize them later.
-Result<Snapshot> Rows::snapshot(SnapshotScope scope) {
+Result<SnapshotSerializer> RowBuffer::snapshot(SnapshotScope scope) {
   const bool is_whole = scope == SnapshotScope::kAll || is_new_;
   const uint64_t first = is_whole ? 0 : saved_;
   std::shared_ptr<const ColumnDataCollection> rows;
@@ -158,26 +158,27 @@ Result<Snapshot> Rows::snapshot(SnapshotScope scope) {
   is_new_ = false;
   saved_ = count();
   if (scope == SnapshotScope::kNothing) {
-    return Snapshot([] { return Result<std::string>(std::string()); });
+    return SnapshotSerializer([] { return Result<std::string>(std::string()); });
   }
   if (is_whole) {
     removals.clear();
   }
-  return Snapshot([is_whole, removals = std::move(removals), rows]() -> Result<std::string> {
-    std::string bytes;
-    Writer writer(bytes);
-    writer.boolean(is_whole);
-    write_removals(removals, writer);
-    RETURN_IF_ERROR(guarded([&] {
-      if (rows != nullptr) {
-        write_rows({rows.get()}, bytes);
-      }
-    }));
-    return bytes;
-  });
+  return SnapshotSerializer(
+      [is_whole, removals = std::move(removals), rows]() -> Result<std::string> {
+        std::string bytes;
+        Writer writer(bytes);
+        writer.boolean(is_whole);
+        write_removals(removals, writer);
+        RETURN_IF_ERROR(guarded([&] {
+          if (rows != nullptr) {
+            write_rows({rows.get()}, bytes);
+          }
+        }));
+        return bytes;
+      });
 }
 
-Status Rows::import(const SnapshotChain& pieces) {
+Status RowBuffer::import(const SnapshotChain& pieces) {
   return guarded([&] {
     std::vector<duckdb::unique_ptr<ColumnDataCollection>> parts;
     std::vector<uint64_t> numbers;  // the surviving rows, numbered across all parts

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Operator state that can be checkpointed and merged: Rows (raw rows) and GroupStates (aggregates
-// by key).
+// Operator state that can be checkpointed and merged: RowBuffer (raw rows) and GroupByState
+// (aggregates by key).
 //
 // For a checkpoint, both classes return a snapshot, which another thread serializes while the state
 // keeps changing. The bytes can be imported in any process. An import merges with the existing
@@ -33,7 +33,7 @@ namespace quorate::stream::kernel {
 using BatchVisitor = std::function<Status(Batch&)>;
 
 // A producer of batches: calls `visit` for each of them.
-using Produce = std::function<Status(const BatchVisitor& visit)>;
+using BatchProducer = std::function<Status(const BatchVisitor& visit)>;
 
 // Returns the error for a job that has exceeded its memory limit.
 [[nodiscard]] inline Status no_memory() {
@@ -46,19 +46,19 @@ enum class SnapshotScope : uint8_t { kAll, kChanges, kNothing };
 
 // A function that serializes the state as it was at a checkpoint barrier. It is called once, on any
 // thread, and must return before the engine is destroyed.
-using Snapshot = std::function<Result<std::string>()>;
+using SnapshotSerializer = std::function<Result<std::string>()>;
 
 // A full snapshot and the incremental snapshots after it, oldest first. If several of these
 // "pieces" are full snapshots, everything before the last full one is ignored.
 using SnapshotChain = std::vector<std::string_view>;
 
-class Rows {
+class RowBuffer {
  public:
   // The context must outlive this object.
-  Rows(duckdb::ClientContext& context, std::unique_ptr<duckdb::ColumnDataCollection> rows);
-  ~Rows();
-  Rows(Rows&&) noexcept;
-  Rows& operator=(Rows&&) noexcept;
+  RowBuffer(duckdb::ClientContext& context, std::unique_ptr<duckdb::ColumnDataCollection> rows);
+  ~RowBuffer();
+  RowBuffer(RowBuffer&&) noexcept;
+  RowBuffer& operator=(RowBuffer&&) noexcept;
 
   [[nodiscard]] size_t count() const;
   [[nodiscard]] size_t bytes() const;
@@ -68,9 +68,9 @@ class Rows {
   // remove() moves the rows that `pick` selects into `removed`. `pick` is called for each batch,
   // and must return the indexes of the selected rows in ascending order.
   using Pick = std::function<std::vector<uint32_t>(const Batch&)>;
-  [[nodiscard]] Status remove(const Pick& pick, Rows& removed);
+  [[nodiscard]] Status remove(const Pick& pick, RowBuffer& removed);
 
-  [[nodiscard]] Result<Snapshot> snapshot(SnapshotScope scope);
+  [[nodiscard]] Result<SnapshotSerializer> snapshot(SnapshotScope scope);
   // Adds the rows of these snapshots. The next snapshot includes them as changes.
   [[nodiscard]] Status import(const SnapshotChain& pieces);
 
@@ -86,24 +86,25 @@ class Rows {
   std::vector<std::vector<uint64_t>> removals_;
 };
 
-struct Aggregation;  // the keys and functions of a GROUP BY; see program_body.h
-class StateTable;
+struct GroupBySpec;  // the keys and functions of a GROUP BY; see program_body.h
+class AggregateHashTable;
 
 // Formats the keys of a row for display. Returns "" if there is no GROUP BY.
-[[nodiscard]] std::string key_of(const Aggregation& aggregation, const Batch& batch, size_t row);
+[[nodiscard]] std::string key_of(const GroupBySpec& aggregation, const Batch& batch, size_t row);
 
-// Returns an empty collection for the rows of GroupStates::finish().
-[[nodiscard]] Rows results_of(const Aggregation& aggregation);
+// Returns an empty collection for the rows of GroupByState::finish().
+[[nodiscard]] RowBuffer results_of(const GroupBySpec& aggregation);
 
-// Merges intermediate aggregate states, as produced by GroupStates::drain(), by group key. First
+// Merges intermediate aggregate states, as produced by GroupByState::drain(), by group key. First
 // calls `results` with each group's keys and final values. Then calls `states` with the merged
 // intermediate states.
-[[nodiscard]] Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
-                                  const BatchVisitor& results, const BatchVisitor& states);
+[[nodiscard]] Status merge_states(const GroupBySpec& aggregation,
+                                  const BatchProducer& states_in_order, const BatchVisitor& results,
+                                  const BatchVisitor& states);
 
 // The aggregate states of a GROUP BY for one window, or for one pane (a slice of time that
 // several sliding windows share).
-class GroupStates {
+class GroupByState {
  public:
   // Groups are hash-partitioned into this many parts, which can be merged one at a time.
   static constexpr size_t kParts = 64;
@@ -116,11 +117,11 @@ class GroupStates {
 
   // `expected` estimates the number of groups. `is_shared` is true for a time slice that several
   // sliding windows share; if such a slice is large, it is hash-partitioned in advance for merging.
-  explicit GroupStates(std::shared_ptr<const Aggregation> aggregation, size_t expected = 0,
-                       bool is_shared = false);
-  ~GroupStates();
-  GroupStates(GroupStates&&) noexcept;
-  GroupStates& operator=(GroupStates&&) noexcept;
+  explicit GroupByState(std::shared_ptr<const GroupBySpec> aggregation, size_t expected = 0,
+                        bool is_shared = false);
+  ~GroupByState();
+  GroupByState(GroupByState&&) noexcept;
+  GroupByState& operator=(GroupByState&&) noexcept;
 
   // Returns the number of groups that have received rows since the last snapshot.
   [[nodiscard]] size_t groups() const;
@@ -131,7 +132,7 @@ class GroupStates {
   // functions, and the results of their FILTER clauses, in this order.
   [[nodiscard]] Status push(Batch& batch);
   // Merges a copy of the hash partitions [first, end) of `other` into this object.
-  [[nodiscard]] Status merge(GroupStates& other, size_t first = 0, size_t end = kParts);
+  [[nodiscard]] Status merge(GroupByState& other, size_t first = 0, size_t end = kParts);
   // Splits the groups into their hash partitions in advance. Without this call, the first merge()
   // of a range of partitions does the splitting. divide() may run on another thread if no other
   // thread uses the object meanwhile.
@@ -154,7 +155,7 @@ class GroupStates {
   // Estimates the memory usage without waiting for other threads.
   [[nodiscard]] size_t bytes() const;
 
-  [[nodiscard]] Snapshot snapshot(SnapshotScope scope);
+  [[nodiscard]] SnapshotSerializer snapshot(SnapshotScope scope);
   // Adds the groups of these snapshots. The next snapshot includes them as changes.
   [[nodiscard]] Status import(const SnapshotChain& pieces);
 
@@ -164,17 +165,17 @@ class GroupStates {
     [[nodiscard]] size_t bytes() const;
     void divide() const;
 
-    std::unique_ptr<StateTable> main;
-    std::vector<std::unique_ptr<StateTable>> distinct;  // one for each DISTINCT aggregate
+    std::unique_ptr<AggregateHashTable> main;
+    std::vector<std::unique_ptr<AggregateHashTable>> distinct;  // one for each DISTINCT aggregate
   };
   struct ChangedGroups;
   struct SavedGroups;
   [[nodiscard]] Tables make_tables() const;
   // Merges all hash tables into the main table and returns it. REQUIRES: saved_->mutex is held.
-  StateTable& complete(const Select& select);
+  AggregateHashTable& complete(const Select& select);
   [[nodiscard]] static std::string to_bytes(const Tables& tables, bool is_whole);
 
-  std::shared_ptr<const Aggregation> aggregation_;
+  std::shared_ptr<const GroupBySpec> aggregation_;
   bool is_new_ = true;              // no snapshot has been taken yet
   size_t moved_ = 0;                // total rows that snapshots have moved out of fresh_
   mutable size_t saved_bytes_ = 0;  // last known size of saved_

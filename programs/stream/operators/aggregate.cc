@@ -10,7 +10,7 @@
 
 namespace quorate::stream {
 
-kernel::GroupStates& AggregateOperator::pane(Time begin) {
+kernel::GroupByState& AggregateOperator::pane(Time begin) {
   const auto found = panes_.find(begin);
   if (found != panes_.end()) {
     return found->second;
@@ -147,21 +147,21 @@ Status AggregateOperator::on_catch_up() {
 void AggregateOperator::begin_closing(Time begin) {
   closing_.emplace(ClosingWindow{.begin = begin, .results = kernel::results_of(*aggregation_)});
   size_t rows = 0;
-  std::vector<kernel::GroupStates*> panes;
+  std::vector<kernel::GroupByState*> panes;
   const auto end = panes_.lower_bound(begin + window_.size);
   for (auto pane = panes_.lower_bound(begin); pane != end; ++pane) {
     rows += pane->second.rows();
     panes.push_back(&pane->second);
   }
-  const size_t steps = rows / kernel::GroupStates::kRowsPerStep + 1;
+  const size_t steps = rows / kernel::GroupByState::kRowsPerStep + 1;
   // A small window is merged in a single step, without another thread.
-  if (rows < panes.size() * kernel::GroupStates::kRowsToDivide || steps == 1) {
+  if (rows < panes.size() * kernel::GroupByState::kRowsToDivide || steps == 1) {
     return;
   }
-  closing_->step = std::max<size_t>(kernel::GroupStates::kParts / steps, 1);
+  closing_->step = std::max<size_t>(kernel::GroupByState::kParts / steps, 1);
   closing_->groups = panes_.rbegin()->second.groups();
   closing_->divided = std::async(std::launch::async, [panes = std::move(panes)] {
-    for (kernel::GroupStates* const pane : panes) {
+    for (kernel::GroupByState* const pane : panes) {
       RETURN_IF_ERROR(pane->divide());
     }
     return Status::success();
@@ -179,8 +179,8 @@ Status AggregateOperator::close_part() {
   RETURN_IF_ERROR(finish_dividing());
   ClosingWindow& window = *closing_;
   const size_t part = window.part;
-  window.part = std::min(part + window.step, kernel::GroupStates::kParts);
-  kernel::GroupStates groups(aggregation_);
+  window.part = std::min(part + window.step, kernel::GroupByState::kParts);
+  kernel::GroupByState groups(aggregation_);
   const auto end = panes_.lower_bound(window.begin + window_.size);
   for (auto pane = panes_.lower_bound(window.begin); pane != end; ++pane) {
     RETURN_IF_ERROR(groups.merge(pane->second, part, window.part));
@@ -189,7 +189,7 @@ Status AggregateOperator::close_part() {
   RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
     return largest_ ? kernel::rows_with_max(rows, *largest_, window.largest, keep) : keep(rows);
   }));
-  if (window.part < kernel::GroupStates::kParts) {
+  if (window.part < kernel::GroupByState::kParts) {
     return Status::success();
   }
   return give(*std::exchange(closing_, std::nullopt));
@@ -227,7 +227,7 @@ Status AggregateOperator::close_before_change(Time pane) {
   return tell_time(now());
 }
 
-Status AggregateOperator::finish(kernel::GroupStates& groups, Time begin) {
+Status AggregateOperator::finish(kernel::GroupByState& groups, Time begin) {
   RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
     return kernel::with_window(rows, begin, begin + window_.size,
                                [this](Batch& result) { return emit(result); });
@@ -274,7 +274,7 @@ Result<SavedState> AggregateOperator::save(SnapshotScope scope) {
 
 Result<std::string> AggregateOperator::join_pieces(const SavedState::Key&,
                                                    const kernel::SnapshotChain& pieces) const {
-  kernel::GroupStates groups(aggregation_);
+  kernel::GroupByState groups(aggregation_);
   RETURN_IF_ERROR(groups.import(pieces));
   return groups.snapshot(SnapshotScope::kAll)();
 }

@@ -34,8 +34,8 @@ class AggregateOperator final : public Operator {
   // `largest` enables an optimization for queries that need only the top rows of each window. It
   // is the index of a result column. The operator may drop the rows in which that column is below
   // the window's maximum.
-  AggregateOperator(std::shared_ptr<const kernel::Aggregation> aggregation, kernel::Window window,
-                    std::optional<size_t> largest)
+  AggregateOperator(std::shared_ptr<const kernel::GroupBySpec> aggregation,
+                    kernel::WindowSpec window, std::optional<size_t> largest)
       : Operator(1), aggregation_(std::move(aggregation)), window_(window), largest_(largest) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
@@ -65,10 +65,10 @@ class AggregateOperator final : public Operator {
   // is the progress of such a window. Rows that arrive meanwhile are not part of it.
   struct ClosingWindow {
     Time begin = 0;
-    size_t part = 0;  // the next of the GroupStates::kParts hash partitions to merge
-    size_t step = kernel::GroupStates::kParts;
+    size_t part = 0;  // the next of the GroupByState::kParts hash partitions to merge
+    size_t step = kernel::GroupByState::kParts;
     int64_t largest = std::numeric_limits<int64_t>::min();
-    kernel::Rows results;
+    kernel::RowBuffer results;
     size_t groups = 0;                 // size of the newest pane when partitioning began
     std::future<Status> divided = {};  // valid while the partitioning thread may use the panes
   };
@@ -78,7 +78,7 @@ class AggregateOperator final : public Operator {
   // count as late.
   struct MergingWindow {
     Time begin = 0;
-    kernel::GroupStates groups;
+    kernel::GroupByState groups;
     // Declared last, so that its destructor waits for the thread before `groups` is destroyed.
     std::future<Status> done;
   };
@@ -97,15 +97,15 @@ class AggregateOperator final : public Operator {
   [[nodiscard]] Status close_now();
   [[nodiscard]] Status close_before_change(Time pane);
   [[nodiscard]] Status give(ClosingWindow window);
-  [[nodiscard]] Status finish(kernel::GroupStates& groups, Time begin);
-  [[nodiscard]] kernel::GroupStates& pane(Time begin);
+  [[nodiscard]] Status finish(kernel::GroupByState& groups, Time begin);
+  [[nodiscard]] kernel::GroupByState& pane(Time begin);
   [[nodiscard]] Time open_from(Time begin) const;
   [[nodiscard]] Time first_open() const;
 
-  const std::shared_ptr<const kernel::Aggregation> aggregation_;
-  const kernel::Window window_;
+  const std::shared_ptr<const kernel::GroupBySpec> aggregation_;
+  const kernel::WindowSpec window_;
   const std::optional<size_t> largest_;
-  std::map<Time, kernel::GroupStates> panes_;  // by start time
+  std::map<Time, kernel::GroupByState> panes_;  // by start time
   std::optional<ClosingWindow> closing_;
   std::unique_ptr<MergingWindow> gathering_;
   Time closed_to_ = kernel::kBeginOfTime;  // windows that end at or before this time are closed

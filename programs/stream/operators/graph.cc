@@ -23,7 +23,7 @@ namespace quorate::stream {
 // The stateless operators.
 
 // Forwards its input unchanged. Used for sources and UNION ALL.
-class PassOperator final : public Operator {
+class PassThroughOperator final : public Operator {
  public:
   using Operator::Operator;
   [[nodiscard]] Status push(size_t, Batch& batch) override { return emit(batch); }
@@ -44,9 +44,9 @@ class MapOperator final : public Operator {
 };
 
 // Drops and counts the rows that have no timestamp, and so belong to no window.
-class TimestampFilterOperator final : public Operator {
+class NullTimestampFilter final : public Operator {
  public:
-  explicit TimestampFilterOperator(const kernel::Node& node) : Operator(1), node_(node) {}
+  explicit NullTimestampFilter(const kernel::PlanNode& node) : Operator(1), node_(node) {}
   [[nodiscard]] Status push(size_t, Batch& batch) override {
     const std::vector<Time> times = batch.times(node_.times[0]);
     if (std::ranges::count(times, kernel::kBeginOfTime) == 0) {
@@ -73,13 +73,13 @@ class TimestampFilterOperator final : public Operator {
   [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
 
  private:
-  const kernel::Node& node_;
+  const kernel::PlanNode& node_;
 };
 
 // Emits a row once for each sliding window that contains it.
-class ExpandOperator final : public Operator {
+class WindowExpandOperator final : public Operator {
  public:
-  ExpandOperator(kernel::Window window, std::vector<size_t> times)
+  WindowExpandOperator(kernel::WindowSpec window, std::vector<size_t> times)
       : Operator(1), window_(window), times_(std::move(times)) {}
   [[nodiscard]] Status push(size_t, Batch& batch) override {
     for (Time shift = window_.slide - window_.size; shift <= 0; shift += window_.slide) {
@@ -91,37 +91,38 @@ class ExpandOperator final : public Operator {
   [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
 
  private:
-  const kernel::Window window_;
+  const kernel::WindowSpec window_;
   const std::vector<size_t> times_;
 };
 
 namespace {
 
-std::unique_ptr<Operator> make_operator(const kernel::Node& node, Time grain) {
+std::unique_ptr<Operator> make_operator(const kernel::PlanNode& node, Time grain) {
   switch (node.kind) {
-    case kernel::Node::Kind::kSource: return std::make_unique<PassOperator>(1);
-    case kernel::Node::Kind::kUnion: return std::make_unique<PassOperator>(node.inputs.size());
-    case kernel::Node::Kind::kMap: return std::make_unique<MapOperator>(node.map);
-    case kernel::Node::Kind::kTimed: return std::make_unique<TimestampFilterOperator>(node);
-    case kernel::Node::Kind::kUnique: return std::make_unique<UniqueOperator>(node);
-    case kernel::Node::Kind::kExpand:
-      return std::make_unique<ExpandOperator>(node.windows.front(), node.times);
-    case kernel::Node::Kind::kAggregate:
+    case kernel::PlanNode::Kind::kSource: return std::make_unique<PassThroughOperator>(1);
+    case kernel::PlanNode::Kind::kUnion:
+      return std::make_unique<PassThroughOperator>(node.inputs.size());
+    case kernel::PlanNode::Kind::kMap: return std::make_unique<MapOperator>(node.map);
+    case kernel::PlanNode::Kind::kTimed: return std::make_unique<NullTimestampFilter>(node);
+    case kernel::PlanNode::Kind::kUnique: return std::make_unique<DeduplicateOperator>(node);
+    case kernel::PlanNode::Kind::kExpand:
+      return std::make_unique<WindowExpandOperator>(node.windows.front(), node.times);
+    case kernel::PlanNode::Kind::kAggregate:
       return std::make_unique<AggregateOperator>(node.aggregation, node.windows.front(),
                                                  node.largest);
-    case kernel::Node::Kind::kSession:
+    case kernel::PlanNode::Kind::kSession:
       return std::make_unique<SessionOperator>(node.query, node.windows.front(), node.is_ordered);
-    case kernel::Node::Kind::kJoin: return std::make_unique<JoinOperator>(node);
-    case kernel::Node::Kind::kLookup: return std::make_unique<LookupOperator>(node, grain);
-    case kernel::Node::Kind::kQuery:
-      return std::make_unique<QueryOperator>(node.query, node.windows);
-    case kernel::Node::Kind::kLimit: return std::make_unique<LimitOperator>(node);
-    case kernel::Node::Kind::kOver: return std::make_unique<OverOperator>(node);
-    case kernel::Node::Kind::kTotals: return std::make_unique<RunningTotalsOperator>(node);
-    case kernel::Node::Kind::kPartitions: return std::make_unique<PartitionsOperator>(node);
-    case kernel::Node::Kind::kUpdatingJoin: return std::make_unique<UpdatingJoinOperator>(node);
-    case kernel::Node::Kind::kUpsert: return std::make_unique<UpsertOperator>(node);
-    case kernel::Node::Kind::kChanges: return std::make_unique<ChangesOperator>(node);
+    case kernel::PlanNode::Kind::kJoin: return std::make_unique<JoinOperator>(node);
+    case kernel::PlanNode::Kind::kLookup: return std::make_unique<LookupOperator>(node, grain);
+    case kernel::PlanNode::Kind::kQuery:
+      return std::make_unique<WindowQueryOperator>(node.query, node.windows);
+    case kernel::PlanNode::Kind::kLimit: return std::make_unique<LimitOperator>(node);
+    case kernel::PlanNode::Kind::kOver: return std::make_unique<OverOperator>(node);
+    case kernel::PlanNode::Kind::kTotals: return std::make_unique<RunningTotalsOperator>(node);
+    case kernel::PlanNode::Kind::kPartitions: return std::make_unique<KeyRecomputeOperator>(node);
+    case kernel::PlanNode::Kind::kUpdatingJoin: return std::make_unique<UpdatingJoinOperator>(node);
+    case kernel::PlanNode::Kind::kUpsert: return std::make_unique<UpsertOperator>(node);
+    case kernel::PlanNode::Kind::kChanges: return std::make_unique<ChangelogOperator>(node);
   }
   return nullptr;
 }
@@ -196,18 +197,18 @@ Result<std::vector<RestoredOperator>> read_states(const std::vector<std::string_
 OperatorGraph::OperatorGraph(const kernel::Plan& plan, Operator& sink, Time grain) {
   // LookupOperator buffers rows, and must flush them before a downstream window closes. It flushes
   // at every multiple of `grain` in event time, so `grain` must divide all window slides.
-  for (const kernel::Node& node : plan.nodes) {
+  for (const kernel::PlanNode& node : plan.nodes) {
     if (!node.windows.empty()) {
       grain = std::gcd(grain, node.windows.front().slide);
     }
   }
-  for (const kernel::Node& node : plan.nodes) {
+  for (const kernel::PlanNode& node : plan.nodes) {
     // The plan lists each node after its inputs, so their operators exist already.
     operators_.push_back(make_operator(node, grain));
     for (size_t i = 0; i < node.inputs.size(); ++i) {
       operators_[node.inputs[i]]->connect(*operators_.back(), i);
     }
-    if (node.kind == kernel::Node::Kind::kSource) {
+    if (node.kind == kernel::PlanNode::Kind::kSource) {
       sources_[node.table] = operators_.back().get();
     } else if (node.inputs.empty()) {
       fixed_.push_back(operators_.back().get());
@@ -217,7 +218,7 @@ OperatorGraph::OperatorGraph(const kernel::Plan& plan, Operator& sink, Time grai
   last_ = operators_.size() - 1;
   // is_done() asks the operator last_ whether the query has finished early, as after a LIMIT. A
   // projection cannot tell, so skip the projections at the end of the plan.
-  while (plan.nodes[last_].kind == kernel::Node::Kind::kMap) {
+  while (plan.nodes[last_].kind == kernel::PlanNode::Kind::kMap) {
     last_ = plan.nodes[last_].inputs[0];
   }
 }
@@ -316,7 +317,7 @@ std::vector<OperatorStats> OperatorGraph::take_work() const {
 
 // Captures the state of all operators without serializing it. The returned function serializes that
 // state later, while the graph keeps running.
-Result<kernel::Snapshot> OperatorGraph::snapshot(SnapshotScope scope) const {
+Result<kernel::SnapshotSerializer> OperatorGraph::snapshot(SnapshotScope scope) const {
   std::vector<SavedOperator> saved;
   for (const auto& one : operators_) {
     auto state = one->save(scope);
@@ -326,7 +327,7 @@ Result<kernel::Snapshot> OperatorGraph::snapshot(SnapshotScope scope) const {
     one->save_time(writer);
     saved.push_back({std::move(time), std::move(*state)});
   }
-  return kernel::Snapshot([saved = std::move(saved)] { return encode_operators(saved); });
+  return kernel::SnapshotSerializer([saved = std::move(saved)] { return encode_operators(saved); });
 }
 
 Result<std::string> OperatorGraph::save(SnapshotScope scope) const {

@@ -51,7 +51,7 @@ class OperatorGraph {
 
   // Captures the state of all operators. REQUIRES: no batch is in flight. The graph may keep
   // running while the snapshot is serialized, but must not be destroyed.
-  [[nodiscard]] Result<kernel::Snapshot> snapshot(SnapshotScope scope) const;
+  [[nodiscard]] Result<kernel::SnapshotSerializer> snapshot(SnapshotScope scope) const;
   [[nodiscard]] Result<std::string> save(SnapshotScope scope) const;
   // Merges the output of save() into a graph of the same plan. The first state must be a full one.
   // The others are incremental, oldest first.

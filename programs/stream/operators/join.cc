@@ -19,7 +19,7 @@ constexpr int kRestPerJoin = 3;
 constexpr size_t kWaitingRowsMax = 32'768;
 constexpr size_t kLookupRowsMax = 131'072;
 
-Status append(const kernel::Rows& rows, kernel::Rows& target) {
+Status append(const kernel::RowBuffer& rows, kernel::RowBuffer& target) {
   return rows.each([&](Batch& batch) { return target.push(batch); });
 }
 
@@ -81,7 +81,7 @@ Status JoinOperator::join() {
   return Status::success();
 }
 
-Status JoinOperator::run(const kernel::Rows& left, const kernel::Rows& right) {
+Status JoinOperator::run(const kernel::RowBuffer& left, const kernel::RowBuffer& right) {
   if (left.count() == 0) {
     return Status::success();
   }
@@ -97,7 +97,7 @@ Status JoinOperator::join_fresh() {
     RETURN_IF_ERROR(run(kept_[0], fresh_[1]));
   }
   RETURN_IF_ERROR(append(fresh_[0], kept_[0]));
-  for (kernel::Rows& side : fresh_) {
+  for (kernel::RowBuffer& side : fresh_) {
     side.clear();
   }
   return Status::success();
@@ -106,7 +106,7 @@ Status JoinOperator::join_fresh() {
 Status JoinOperator::join_passed() {
   RETURN_IF_ERROR(append(fresh_[1], kept_[1]));
   fresh_[1].clear();
-  std::vector<kernel::Rows> ready = query_->make_inputs();
+  std::vector<kernel::RowBuffer> ready = query_->make_inputs();
   RETURN_IF_ERROR(take_before(before(now(), node_.delay), 0, fresh_[0], ready[0]));
   if (!node_.versions || ready[0].count() == 0) {
     return run(ready[0], kept_[1]);
@@ -116,19 +116,19 @@ Status JoinOperator::join_passed() {
   return run(ready[0], *right);
 }
 
-Result<kernel::Rows> JoinOperator::versions() const {
-  kernel::Rows changes = std::move(node_.versions->make_inputs().front());
+Result<kernel::RowBuffer> JoinOperator::versions() const {
+  kernel::RowBuffer changes = std::move(node_.versions->make_inputs().front());
   RETURN_IF_ERROR(kept_[1].each([&](Batch& batch) {
     return kernel::with_numbers(batch, static_cast<int64_t>(changes.count()),
                                 [&](Batch& rows) { return changes.push(rows); });
   }));
-  kernel::Rows result = std::move(query_->make_inputs().back());
+  kernel::RowBuffer result = std::move(query_->make_inputs().back());
   RETURN_IF_ERROR(node_.versions->run({&changes}, [&](Batch& rows) { return result.push(rows); }));
   return result;
 }
 
-Status JoinOperator::take_before(Time time, size_t side, kernel::Rows& rows,
-                                 kernel::Rows& before) const {
+Status JoinOperator::take_before(Time time, size_t side, kernel::RowBuffer& rows,
+                                 kernel::RowBuffer& before) const {
   return rows.remove(
       [&](const Batch& batch) {
         std::vector<uint32_t> old;
@@ -153,7 +153,7 @@ Status JoinOperator::forget() {
          now() - keep < forgotten_to_[side] + keep / 4)) {
       continue;
     }
-    std::vector<kernel::Rows> old = query_->make_inputs();
+    std::vector<kernel::RowBuffer> old = query_->make_inputs();
     forgotten_to_[side] = now() - keep;
     if (side == 1 && node_.versions) {
       // In a temporal join, a version of a right row stays valid until the next version. So keep
@@ -174,11 +174,11 @@ Status JoinOperator::forget() {
   return Status::success();
 }
 
-Status JoinOperator::keep_newest(const kernel::Rows& old) {
+Status JoinOperator::keep_newest(const kernel::RowBuffer& old) {
   if (old.count() == 0) {
     return Status::success();
   }
-  std::vector<kernel::Rows> keyed = node_.newest->make_inputs();
+  std::vector<kernel::RowBuffer> keyed = node_.newest->make_inputs();
   RETURN_IF_ERROR(old.each([&](Batch& batch) {
     return node_.map->push(batch, [&](Batch& rows) { return keyed.front().push(rows); });
   }));

@@ -20,7 +20,7 @@ class JoinOperator final : public Operator {
   // `node.windows` gives the event time column and the retention of each side. If `node.left_waits`
   // is set, a left row is joined only once the watermark has passed it. All matching right rows
   // have arrived by then, so each left row is joined just once. `node` must outlive the operator.
-  explicit JoinOperator(const kernel::Node& node)
+  explicit JoinOperator(const kernel::PlanNode& node)
       : Operator(2),
         node_(node),
         query_(node.query),
@@ -70,23 +70,24 @@ class JoinOperator final : public Operator {
   [[nodiscard]] Status join();
   [[nodiscard]] Status join_fresh();
   [[nodiscard]] Status join_passed();
-  [[nodiscard]] Status run(const kernel::Rows& left, const kernel::Rows& right);
+  [[nodiscard]] Status run(const kernel::RowBuffer& left, const kernel::RowBuffer& right);
   // Moves the rows of this side that are older than `time` from `rows` to `before`.
-  [[nodiscard]] Status take_before(Time time, size_t side, kernel::Rows& rows,
-                                   kernel::Rows& before) const;
+  [[nodiscard]] Status take_before(Time time, size_t side, kernel::RowBuffer& rows,
+                                   kernel::RowBuffer& before) const;
   // A temporal join matches each left row with the version of the right row that was valid at the
   // time. Returns these versions, computed from the stored changes of the right table.
-  [[nodiscard]] Result<kernel::Rows> versions() const;
+  [[nodiscard]] Result<kernel::RowBuffer> versions() const;
   [[nodiscard]] Status forget();
   // For an ASOF join: `old` holds the expired rows of the right input. The newest row of each key
   // goes back into the state, because future left rows can still match that row.
-  [[nodiscard]] Status keep_newest(const kernel::Rows& old);
+  [[nodiscard]] Status keep_newest(const kernel::RowBuffer& old);
 
-  const kernel::Node& node_;
-  const std::shared_ptr<kernel::Query> query_;
-  const std::vector<kernel::Window> windows_;
-  std::vector<kernel::Rows> kept_;   // for each side, the stored rows that future rows may match
-  std::vector<kernel::Rows> fresh_;  // by side: rows that have not been joined yet
+  const kernel::PlanNode& node_;
+  const std::shared_ptr<kernel::WindowQuery> query_;
+  const std::vector<kernel::WindowSpec> windows_;
+  std::vector<kernel::RowBuffer>
+      kept_;  // for each side, the stored rows that future rows may match
+  std::vector<kernel::RowBuffer> fresh_;  // by side: rows that have not been joined yet
   std::vector<Time> forgotten_to_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
   Time joined_to_ = kernel::kBeginOfTime;
   Clock::time_point next_;
@@ -100,7 +101,7 @@ class LookupOperator final : public Operator {
  public:
   // Buffering must not make a row late for a downstream window. All windows of the query end at
   // multiples of `grain`, so the buffer is flushed before the watermark passes each multiple.
-  LookupOperator(const kernel::Node& node, Time grain)
+  LookupOperator(const kernel::PlanNode& node, Time grain)
       : Operator(1),
         is_ordered_(node.is_ordered),
         query_(is_ordered_ ? node.in_order : node.query),
@@ -118,9 +119,9 @@ class LookupOperator final : public Operator {
   [[nodiscard]] Status run();
 
   const bool is_ordered_;
-  const std::shared_ptr<kernel::Query> query_;
+  const std::shared_ptr<kernel::WindowQuery> query_;
   const Time grain_;
-  std::vector<kernel::Rows> rows_;
+  std::vector<kernel::RowBuffer> rows_;
   Time done_to_ = kernel::kBeginOfTime;
   std::chrono::steady_clock::time_point next_;
 };

@@ -45,7 +45,7 @@ std::vector<std::string_view> RowDelta::rows(bool are_taken_back) const {
 }
 
 Status MiniBatchOperator::push(size_t input, Batch& batch) {
-  const kernel::RowFormat& format = node_.formats[input];
+  const kernel::RowCodec& format = node_.formats[input];
   const std::vector<uint64_t> hashes = kernel::numbers_in(batch, format.columns() - 1);
   const std::vector<bool> are_taken_back = kernel::flags_in(batch, format.columns());
   return format.encode(batch, [&](size_t row, std::string_view bytes) {
@@ -61,15 +61,15 @@ void MiniBatchOperator::wait(size_t input, uint64_t hash, std::string_view head,
   ++arrived_;
 }
 
-MiniBatchOperator::Changes MiniBatchOperator::changes_in(std::string_view records) {
-  Changes changes;
+MiniBatchOperator::KeyDelta MiniBatchOperator::changes_in(std::string_view records) {
+  KeyDelta changes;
   each_record(records, [&changes](std::string_view record) {
     Writer(record.starts_with('-') ? changes.removed : changes.added).bytes(record.substr(1));
   });
   return changes;
 }
 
-Status MiniBatchOperator::apply(const Changes& changes, uint64_t hash, Partitions& kept,
+Status MiniBatchOperator::apply(const KeyDelta& changes, uint64_t hash, KeyedRecordStore& kept,
                                 bool is_lazy) {
   kept.append(hash, changes.added, now());
   const bool has_all = is_lazy ? kept.remove_lazily(hash, changes.removed, now())
@@ -95,8 +95,8 @@ std::vector<uint64_t> MiniBatchOperator::expired(size_t kept, Time ttl) {
 }
 
 Status MiniBatchOperator::run(const std::vector<Rows>& inputs, const kernel::BatchVisitor& visit) {
-  std::vector<kernel::Rows> decoded = node_.query->make_inputs();
-  std::vector<const kernel::Rows*> views;
+  std::vector<kernel::RowBuffer> decoded = node_.query->make_inputs();
+  std::vector<const kernel::RowBuffer*> views;
   for (size_t input = 0; input < inputs.size(); ++input) {
     RETURN_IF_ERROR(node_.formats[input].decode(
         inputs[input], [&](Batch& rows) { return decoded[input].push(rows); }));
@@ -106,7 +106,7 @@ Status MiniBatchOperator::run(const std::vector<Rows>& inputs, const kernel::Bat
   return node_.query->run(views, visit);
 }
 
-Status MiniBatchOperator::give(const kernel::RowFormat& format, const Rows& rows,
+Status MiniBatchOperator::give(const kernel::RowCodec& format, const Rows& rows,
                                bool are_taken_back) {
   const auto hand_on = [this](Batch& batch) { return emit(batch); };
   return format.decode(rows, [&](Batch& batch) {
@@ -158,7 +158,7 @@ Status MiniBatchOperator::run_round() {
 Result<SavedState> MiniBatchOperator::save(SnapshotScope scope) {
   SavedState state;
   Writer(state.values).u64(static_cast<uint64_t>(done_to_));
-  for (std::vector<Partitions>* const all : {&kept_, &waiting_}) {
+  for (std::vector<KeyedRecordStore>* const all : {&kept_, &waiting_}) {
     for (size_t i = 0; i < all->size(); ++i) {
       state.sections[{all == &waiting_ ? 1 : 0, i}] = (*all)[i].snapshot(scope);
     }
@@ -169,7 +169,7 @@ Result<SavedState> MiniBatchOperator::save(SnapshotScope scope) {
 Status MiniBatchOperator::restore(const RestoredState& state) {
   done_to_ = std::max(done_to_, static_cast<Time>(Reader(state.values).u64()));
   for (const auto& [key, pieces] : state.sections) {
-    std::vector<Partitions>& all = key.first == 1 ? waiting_ : kept_;
+    std::vector<KeyedRecordStore>& all = key.first == 1 ? waiting_ : kept_;
     if (key.first > 1) {
       continue;  // a subclass has saved this section and restores it itself
     }
@@ -183,15 +183,15 @@ Status MiniBatchOperator::restore(const RestoredState& state) {
 
 Result<std::string> MiniBatchOperator::join_pieces(const SavedState::Key&,
                                                    const kernel::SnapshotChain& pieces) const {
-  Partitions partitions;
+  KeyedRecordStore partitions;
   RETURN_IF_ERROR(partitions.import(pieces));
   return partitions.snapshot(SnapshotScope::kAll)();
 }
 
 size_t MiniBatchOperator::bytes() const {
   size_t bytes = 0;
-  for (const std::vector<Partitions>* const all : {&kept_, &waiting_}) {
-    for (const Partitions& partitions : *all) {
+  for (const std::vector<KeyedRecordStore>* const all : {&kept_, &waiting_}) {
+    for (const KeyedRecordStore& partitions : *all) {
       bytes += partitions.bytes();
     }
   }

@@ -21,8 +21,8 @@
 #include <vector>
 
 #include "programs/stream/kernel/plan.h"
+#include "programs/stream/operators/keyed_record_store.h"
 #include "programs/stream/operators/operator.h"
-#include "programs/stream/operators/partitions.h"
 
 namespace quorate::stream {
 
@@ -73,14 +73,14 @@ class MiniBatchOperator : public Operator {
 
  protected:
   // The inserted and the retracted rows of one key. Each string is a list of length-prefixed rows.
-  struct Changes {
+  struct KeyDelta {
     std::string added;
     std::string removed;
   };
   using Rows = std::vector<std::string_view>;
 
   // `node` is the operator's node in the query plan, and must outlive the operator.
-  MiniBatchOperator(const kernel::Node& node, size_t kept)
+  MiniBatchOperator(const kernel::PlanNode& node, size_t kept)
       : Operator(node.inputs.size()), node_(node), waiting_(node.inputs.size()), kept_(kept) {}
 
   [[nodiscard]] virtual Status round() = 0;
@@ -89,20 +89,20 @@ class MiniBatchOperator : public Operator {
   // stored in front of the row, for example "+" for an insertion and "-" for a retraction.
   void wait(size_t input, uint64_t hash, std::string_view head, std::string_view row);
   // Splits buffered rows into insertions and retractions by their first byte ("+" or "-").
-  [[nodiscard]] static Changes changes_in(std::string_view records);
-  [[nodiscard]] Status apply(const Changes& changes, uint64_t hash, Partitions& kept,
+  [[nodiscard]] static KeyDelta changes_in(std::string_view records);
+  [[nodiscard]] Status apply(const KeyDelta& changes, uint64_t hash, KeyedRecordStore& kept,
                              bool is_lazy = false);
   // Returns the key hashes in kept_[kept] that have not changed for `ttl` of event time. Finding
   // them takes a full scan, so that is done only a few times per TTL; other calls return nothing.
   [[nodiscard]] std::vector<uint64_t> expired(size_t kept, Time ttl);
   // Runs this operator's query. inputs[i] holds the rows of input i.
   [[nodiscard]] Status run(const std::vector<Rows>& inputs, const kernel::BatchVisitor& visit);
-  [[nodiscard]] Status give(const kernel::RowFormat& format, const Rows& rows, bool are_taken_back);
+  [[nodiscard]] Status give(const kernel::RowCodec& format, const Rows& rows, bool are_taken_back);
   [[nodiscard]] Status give(const RowDelta& difference);
 
-  const kernel::Node& node_;
-  std::vector<Partitions> waiting_;  // for each input, the rows buffered for the next round
-  std::vector<Partitions> kept_;
+  const kernel::PlanNode& node_;
+  std::vector<KeyedRecordStore> waiting_;  // for each input, the rows buffered for the next round
+  std::vector<KeyedRecordStore> kept_;
   size_t arrived_ = 0;  // rows since the last round
   // The number of rows, stored and new, that the last round passed to the query.
   size_t reread_ = 0;

@@ -23,7 +23,7 @@ std::string shortened(std::string text) {
   return text;
 }
 
-void KeyStats::add(const std::string& key, uint64_t rows) {
+void HotKeyCounter::add(const std::string& key, uint64_t rows) {
   all_ += rows;
   if (const auto known = rows_.find(key); known != rows_.end()) {
     known->second += rows;
@@ -32,7 +32,7 @@ void KeyStats::add(const std::string& key, uint64_t rows) {
   }
 }
 
-void KeyStats::add(const KeyStats& other) {
+void HotKeyCounter::add(const HotKeyCounter& other) {
   uint64_t counted = 0;
   for (const auto& [key, rows] : other.rows_) {
     add(key, rows);
@@ -43,7 +43,7 @@ void KeyStats::add(const KeyStats& other) {
   all_ += other.all_ - counted;
 }
 
-KeyStats::HotKey KeyStats::hottest() const {
+HotKeyCounter::HotKey HotKeyCounter::hottest() const {
   if (all_ < kRowsLeast) {
     return {};
   }
@@ -133,17 +133,17 @@ Status duplicate_key(std::string_view key) {
                     "'. Give the table a PRIMARY KEY that is unique for each row");
 }
 
-size_t bytes_of(const std::vector<kernel::Rows>& inputs) {
+size_t bytes_of(const std::vector<kernel::RowBuffer>& inputs) {
   size_t bytes = 0;
-  for (const kernel::Rows& rows : inputs) {
+  for (const kernel::RowBuffer& rows : inputs) {
     bytes += rows.bytes();
   }
   return bytes;
 }
 
-Result<std::string> join_rows(const kernel::Query& query, size_t input,
+Result<std::string> join_rows(const kernel::WindowQuery& query, size_t input,
                               const kernel::SnapshotChain& pieces) {
-  std::vector<kernel::Rows> rows = query.make_inputs();
+  std::vector<kernel::RowBuffer> rows = query.make_inputs();
   if (input >= rows.size()) {
     return Status(Code::kCorrupted, "the state of a query is damaged");
   }

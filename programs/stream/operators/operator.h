@@ -25,7 +25,7 @@ namespace quorate::stream {
 
 // Counts the keys in a sample of rows, to report hot keys. If most rows have the same key,
 // more threads do not make the job faster.
-class KeyStats {
+class HotKeyCounter {
  public:
   struct HotKey {
     std::string key = {};  // empty: too few rows were seen
@@ -33,7 +33,7 @@ class KeyStats {
   };
 
   void add(const std::string& key, uint64_t rows = 1);
-  void add(const KeyStats& other);
+  void add(const HotKeyCounter& other);
   [[nodiscard]] HotKey hottest() const;
 
  private:
@@ -85,7 +85,7 @@ struct SavedState {
   // Each operator defines its own keys, for example {start of the window, number of the input}.
   using Key = std::pair<Time, size_t>;
   std::string values = {};
-  std::map<Key, kernel::Snapshot> sections = {};
+  std::map<Key, kernel::SnapshotSerializer> sections = {};
 };
 // The state of an operator as it is read from a checkpoint.
 struct RestoredState {
@@ -98,7 +98,7 @@ struct RestoredState {
 struct OperatorStats {
   uint64_t rows = 0;
   std::chrono::nanoseconds time = {};
-  KeyStats keys = {};  // sampled keys, if the operator groups rows
+  HotKeyCounter keys = {};  // sampled keys, if the operator groups rows
 };
 
 class Operator {
@@ -212,10 +212,10 @@ class Operator {
 // Returns the error for two result rows that have the same sink key.
 [[nodiscard]] Status duplicate_key(std::string_view key);
 
-[[nodiscard]] size_t bytes_of(const std::vector<kernel::Rows>& inputs);
+[[nodiscard]] size_t bytes_of(const std::vector<kernel::RowBuffer>& inputs);
 
 // Implements Operator::join_pieces() for operators that store the input rows of a query.
-[[nodiscard]] Result<std::string> join_rows(const kernel::Query& query, size_t input,
+[[nodiscard]] Result<std::string> join_rows(const kernel::WindowQuery& query, size_t input,
                                             const kernel::SnapshotChain& pieces);
 
 }  // namespace quorate::stream

@@ -17,7 +17,7 @@ void list_rows(std::string_view records, std::vector<std::string_view>& rows) {
 }  // namespace
 
 Status OverOperator::push(size_t, Batch& batch) {
-  const kernel::RowFormat& format = node_.formats[0];
+  const kernel::RowCodec& format = node_.formats[0];
   const std::vector<uint64_t> hashes = kernel::numbers_in(batch, format.columns() - 1);
   const std::vector<Time> times = batch.times(node_.windows[0].column);
   return format.encode(batch, [&](size_t row, std::string_view bytes) {
@@ -35,7 +35,8 @@ Status OverOperator::push(size_t, Batch& batch) {
 
 Status OverOperator::round() {
   std::vector<std::pair<uint64_t, std::string>> ready;
-  for (const auto& [hash, rows] : now() > done_to_ ? waiting_[0].drain() : Partitions::List()) {
+  for (const auto& [hash, rows] :
+       now() > done_to_ ? waiting_[0].drain() : KeyedRecordStore::List()) {
     if (std::string records = take_ready(hash, rows.records); !records.empty()) {
       ready.emplace_back(hash, std::move(records));
     }
@@ -52,7 +53,7 @@ Status OverOperator::round() {
   }
   reread_ += static_cast<size_t>(-position);
   if (!rows.empty()) {
-    std::vector<kernel::Rows> input = node_.query->make_inputs();
+    std::vector<kernel::RowBuffer> input = node_.query->make_inputs();
     RETURN_IF_ERROR(node_.formats[0].decode(rows, [&](Batch& batch) {
       const int64_t first = std::exchange(position, position + static_cast<int64_t>(batch.rows()));
       return kernel::with_numbers(batch, first, [&](Batch& some) { return input[0].push(some); });
@@ -77,7 +78,7 @@ Status OverOperator::round() {
 
 Status OverOperator::show(size_t, const ShowRows& visit) {
   Rows rows;
-  for (const Partitions* const partitions : {&kept_[0], &waiting_[0]}) {
+  for (const KeyedRecordStore* const partitions : {&kept_[0], &waiting_[0]}) {
     for (const auto& [hash, partition] : partitions->all()) {
       list_rows(partition.records, rows);
     }
@@ -137,7 +138,7 @@ Status LimitOperator::push(size_t, Batch& batch) {
 }
 
 Status LimitOperator::round() {
-  const Partitions::List waiting = waiting_[0].drain();
+  const KeyedRecordStore::List waiting = waiting_[0].drain();
   Rows rows;
   for (const auto& [hash, partition] : waiting) {
     each_record(partition.records, [&](std::string_view row) {

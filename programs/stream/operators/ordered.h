@@ -14,7 +14,7 @@ namespace quorate::stream {
 // the same key as context. A row that arrives behind the watermark is counted as late.
 class OverOperator final : public MiniBatchOperator {
  public:
-  explicit OverOperator(const kernel::Node& node) : MiniBatchOperator(node, 1) {}
+  explicit OverOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
@@ -30,7 +30,7 @@ class OverOperator final : public MiniBatchOperator {
 // LimitOperator implements LIMIT and OFFSET.
 class LimitOperator final : public MiniBatchOperator {
  public:
-  explicit LimitOperator(const kernel::Node& node) : MiniBatchOperator(node, 0) {}
+  explicit LimitOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 0) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] bool is_done() const override { return passed_ >= node_.offset + node_.limit; }
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;

@@ -3,7 +3,7 @@
 
 namespace quorate::stream {
 
-std::vector<kernel::Rows>& QueryOperator::rows_of(Time begin) {
+std::vector<kernel::RowBuffer>& WindowQueryOperator::rows_of(Time begin) {
   const auto found = open_.find(begin);
   if (found != open_.end()) {
     return found->second;
@@ -11,8 +11,8 @@ std::vector<kernel::Rows>& QueryOperator::rows_of(Time begin) {
   return open_.emplace(begin, query_->make_inputs()).first->second;
 }
 
-Status QueryOperator::push(size_t input, Batch& batch) {
-  const kernel::Window& window = windows_[input];
+Status WindowQueryOperator::push(size_t input, Batch& batch) {
+  const kernel::WindowSpec& window = windows_[input];
   if (!window.is_timed()) {
     return rows_of(0)[input].push(batch);
   }
@@ -30,8 +30,8 @@ Status QueryOperator::push(size_t input, Batch& batch) {
   return result;
 }
 
-Status QueryOperator::on_time(Time time) {
-  const kernel::Window& window = windows_.front();
+Status WindowQueryOperator::on_time(Time time) {
+  const kernel::WindowSpec& window = windows_.front();
   if (!window.is_timed() && !window.is_whole && time == kernel::kEndOfTime) {
     // Without time windows, all rows are buffered as window 0, and the query runs at the end of the
     // input. Create that buffer even if no row has arrived: count(*) must still return 0.
@@ -44,8 +44,8 @@ Status QueryOperator::on_time(Time time) {
     return window.is_whole || time == kernel::kEndOfTime;
   };
   while (!open_.empty() && is_complete(open_.begin()->first)) {
-    std::vector<const kernel::Rows*> inputs;
-    for (const kernel::Rows& rows : open_.begin()->second) {
+    std::vector<const kernel::RowBuffer*> inputs;
+    for (const kernel::RowBuffer& rows : open_.begin()->second) {
       inputs.push_back(&rows);
     }
     RETURN_IF_ERROR(query_->run(inputs, [this](Batch& rows) { return emit(rows); }));
@@ -56,7 +56,7 @@ Status QueryOperator::on_time(Time time) {
   return Status::success();
 }
 
-size_t QueryOperator::bytes() const {
+size_t WindowQueryOperator::bytes() const {
   size_t bytes = 0;
   for (const auto& [begin, inputs] : open_) {
     bytes += bytes_of(inputs);
@@ -64,7 +64,7 @@ size_t QueryOperator::bytes() const {
   return bytes;
 }
 
-Result<SavedState> QueryOperator::save(SnapshotScope scope) {
+Result<SavedState> WindowQueryOperator::save(SnapshotScope scope) {
   SavedState state;
   for (auto& [begin, inputs] : open_) {
     for (size_t input = 0; input < inputs.size(); ++input) {
@@ -76,7 +76,7 @@ Result<SavedState> QueryOperator::save(SnapshotScope scope) {
   return state;
 }
 
-Status QueryOperator::restore(const RestoredState& state) {
+Status WindowQueryOperator::restore(const RestoredState& state) {
   for (const auto& [key, pieces] : state.sections) {
     const auto& [begin, input] = key;
     if (input >= windows_.size()) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// QueryOperator: collects the rows of each window, and runs a SQL query over them when the window
-// closes.
+// WindowQueryOperator: collects the rows of each window, and runs a SQL query over them when the
+// window closes.
 #pragma once
 
 #include <map>
@@ -12,10 +12,11 @@
 
 namespace quorate::stream {
 
-class QueryOperator final : public Operator {
+class WindowQueryOperator final : public Operator {
  public:
   // `windows` has one entry per input. All windows must have the same duration (`size`).
-  QueryOperator(std::shared_ptr<kernel::Query> query, std::vector<kernel::Window> windows)
+  WindowQueryOperator(std::shared_ptr<kernel::WindowQuery> query,
+                      std::vector<kernel::WindowSpec> windows)
       : Operator(windows.size()), query_(std::move(query)), windows_(std::move(windows)) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
@@ -45,11 +46,11 @@ class QueryOperator final : public Operator {
 
  private:
   [[nodiscard]] Status on_time(Time time) override;
-  [[nodiscard]] std::vector<kernel::Rows>& rows_of(Time begin);
+  [[nodiscard]] std::vector<kernel::RowBuffer>& rows_of(Time begin);
 
-  const std::shared_ptr<kernel::Query> query_;
-  const std::vector<kernel::Window> windows_;
-  std::map<Time, std::vector<kernel::Rows>> open_;  // by window start, then by input
+  const std::shared_ptr<kernel::WindowQuery> query_;
+  const std::vector<kernel::WindowSpec> windows_;
+  std::map<Time, std::vector<kernel::RowBuffer>> open_;  // by window start, then by input
 };
 
 }  // namespace quorate::stream

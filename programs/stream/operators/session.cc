@@ -5,7 +5,7 @@
 
 #include "base/codec.h"
 #include "programs/stream/kernel/batch.h"
-#include "programs/stream/kernel/row_files.h"
+#include "programs/stream/kernel/row_file_writer.h"
 
 namespace quorate::stream {
 namespace {
@@ -62,7 +62,7 @@ Status SessionOperator::on_time(Time time) {
   if (too_soon) {
     return Status::success();
   }
-  std::vector<kernel::Rows> over = query_->make_inputs();
+  std::vector<kernel::RowBuffer> over = query_->make_inputs();
   RETURN_IF_ERROR(take_over(time, over.front()));
   if (over.front().count() == 0) {
     // No buffered session has ended. Do not advance closed_to_: sessions that end before it count
@@ -81,7 +81,7 @@ Status SessionOperator::on_time(Time time) {
   return Status::success();
 }
 
-Status SessionOperator::take_over(Time time, kernel::Rows& over) {
+Status SessionOperator::take_over(Time time, kernel::RowBuffer& over) {
   const auto has_ended = [time](const auto& span) { return is_over(span.second.end, time); };
   if (std::none_of(spans_.begin(), spans_.end(), has_ended)) {
     return Status::success();
@@ -138,7 +138,7 @@ Result<SavedState> SessionOperator::save(SnapshotScope scope) {
 
 Status SessionOperator::restore(const RestoredState& state) {
   closed_to_ = std::max(closed_to_, static_cast<Time>(Reader(state.values).u64()));
-  std::vector<kernel::Rows> more = query_->make_inputs();
+  std::vector<kernel::RowBuffer> more = query_->make_inputs();
   for (const auto& [key, pieces] : state.sections) {
     RETURN_IF_ERROR(more.front().import(pieces));
   }

@@ -23,7 +23,8 @@ class SessionOperator final : public Operator {
  public:
   // `window.column` is the time column and `window.size` is the session gap. The key by which rows
   // are grouped into sessions is in column `window.column + 1`.
-  SessionOperator(std::shared_ptr<kernel::Query> query, kernel::Window window, bool is_ordered)
+  SessionOperator(std::shared_ptr<kernel::WindowQuery> query, kernel::WindowSpec window,
+                  bool is_ordered)
       : Operator(1),
         query_(std::move(query)),
         window_(window),
@@ -57,15 +58,15 @@ class SessionOperator final : public Operator {
   void note(uint64_t key, Time time);
   // Finds the keys whose earliest session has ended by `time`, and moves all their rows into
   // `over`.
-  [[nodiscard]] Status take_over(Time time, kernel::Rows& over);
+  [[nodiscard]] Status take_over(Time time, kernel::RowBuffer& over);
   [[nodiscard]] Status sort_out(Batch& sessions, Time time, std::map<Time, std::string>& by_end);
 
-  const std::shared_ptr<kernel::Query> query_;
-  const kernel::Window window_;
+  const std::shared_ptr<kernel::WindowQuery> query_;
+  const kernel::WindowSpec window_;
   // If true, sessions are emitted in the order of their end times, with a call of end_window()
   // downstream after each end time.
   const bool is_ordered_;
-  std::vector<kernel::Rows> rows_;                 // one element: the rows of open sessions
+  std::vector<kernel::RowBuffer> rows_;            // one element: the rows of open sessions
   std::unordered_map<uint64_t, TimeRange> spans_;  // the earliest open session of each key, by hash
   Time closed_to_ = kernel::kBeginOfTime;          // sessions that end before this time are closed
 };

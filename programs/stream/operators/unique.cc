@@ -2,18 +2,18 @@
 #include "programs/stream/operators/unique.h"
 
 #include "base/codec.h"
-#include "programs/stream/kernel/row_files.h"
+#include "programs/stream/kernel/row_file_writer.h"
 
 namespace quorate::stream {
 
-Status UniqueOperator::push(size_t, Batch& batch) {
+Status DeduplicateOperator::push(size_t, Batch& batch) {
   if (node_.is_ordered) {
     return kernel::append_batch(batch, fresh_);
   }
   return give(batch);
 }
 
-Status UniqueOperator::end_window(Time end) {
+Status DeduplicateOperator::end_window(Time end) {
   keys_ = std::unordered_set<std::string>();
   if (!fresh_.empty()) {
     waiting_[end] += std::exchange(fresh_, {});
@@ -21,7 +21,7 @@ Status UniqueOperator::end_window(Time end) {
   return Status::success();
 }
 
-Status UniqueOperator::on_time(Time time) {
+Status DeduplicateOperator::on_time(Time time) {
   for (; !waiting_.empty() && waiting_.begin()->first <= time; waiting_.erase(waiting_.begin())) {
     RETURN_IF_ERROR(
         kernel::each_batch(waiting_.begin()->second, [this](Batch& rows) { return give(rows); }));
@@ -30,7 +30,7 @@ Status UniqueOperator::on_time(Time time) {
   return Status::success();
 }
 
-Status UniqueOperator::give(Batch& batch) {
+Status DeduplicateOperator::give(Batch& batch) {
   RETURN_IF_ERROR(node_.sink_key->push(batch, [this](Batch& keys) {
     Status status;
     keys.each_text(0, [&](std::string_view key) {
@@ -43,7 +43,7 @@ Status UniqueOperator::give(Batch& batch) {
   return emit(batch);
 }
 
-Result<SavedState> UniqueOperator::save(SnapshotScope) {
+Result<SavedState> DeduplicateOperator::save(SnapshotScope) {
   SavedState state;
   Writer writer(state.values);
   for (const auto& [end, batches] : waiting_) {
@@ -53,7 +53,7 @@ Result<SavedState> UniqueOperator::save(SnapshotScope) {
   return state;
 }
 
-Status UniqueOperator::restore(const RestoredState& state) {
+Status DeduplicateOperator::restore(const RestoredState& state) {
   Reader reader(state.values);
   while (reader.ok() && reader.left() > 0) {
     const auto end = static_cast<Time>(reader.u64());
@@ -65,7 +65,7 @@ Status UniqueOperator::restore(const RestoredState& state) {
   return Status::success();
 }
 
-size_t UniqueOperator::bytes() const {
+size_t DeduplicateOperator::bytes() const {
   size_t bytes = 0;
   for (const auto& [end, batches] : waiting_) {
     bytes += batches.size();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// UniqueOperator: checks that keys are unique before rows are upserted into a table.
+// DeduplicateOperator: checks that keys are unique before rows are upserted into a table.
 //
 // Rows from windows with the same end time have no defined order, so it is an error if two of them
 // have the same key. The keys seen so far are not checkpointed, because no checkpoint is taken
@@ -17,10 +17,10 @@
 
 namespace quorate::stream {
 
-class UniqueOperator final : public Operator {
+class DeduplicateOperator final : public Operator {
  public:
   // `node`, a node of the query plan, must outlive the operator.
-  explicit UniqueOperator(const kernel::Node& node) : Operator(1), node_(node) {}
+  explicit DeduplicateOperator(const kernel::PlanNode& node) : Operator(1), node_(node) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status end_window(Time end) override;
@@ -33,7 +33,7 @@ class UniqueOperator final : public Operator {
   [[nodiscard]] Status on_time(Time time) override;
   [[nodiscard]] Status give(Batch& batch);
 
-  const kernel::Node& node_;
+  const kernel::PlanNode& node_;
   std::unordered_set<std::string> keys_;  // keys emitted for the current window end
   std::string fresh_;                     // batches whose window end is not known yet
   std::map<Time, std::string> waiting_;   // batches by window end

@@ -57,7 +57,7 @@ std::string_view behind_key(std::string_view record) {
   return reader.rest();
 }
 
-Status show_records(const Partitions& kept, const kernel::RowFormat& format,
+Status show_records(const KeyedRecordStore& kept, const kernel::RowCodec& format,
                     const Operator::ShowRows& visit) {
   std::vector<std::string_view> rows;
   for (const auto& [hash, partition] : kept.all()) {
@@ -83,8 +83,8 @@ bool RunningTotalsOperator::is_full() const { return fresh_.groups() >= kFreshGr
 Status RunningTotalsOperator::round() {
   if (arrived_ > 0 || (node_.is_one_group && kept_[kGroups].empty())) {
     Status status;
-    kernel::GroupStates fresh =
-        std::exchange(fresh_, kernel::GroupStates(node_.aggregation, fresh_.groups()));
+    kernel::GroupByState fresh =
+        std::exchange(fresh_, kernel::GroupByState(node_.aggregation, fresh_.groups()));
     RETURN_IF_ERROR(fresh.drain(
         [&](size_t function, const Batch& rows) { return new_values(function, rows, status); },
         [this](Batch& states) { return add(states); }));
@@ -131,7 +131,7 @@ Status RunningTotalsOperator::add(Batch& states) {
   Rows old;
   for (const uint64_t hash : keys) {
     if (index.insert(hash, count) == count) {
-      Group& group = groups_[count++];
+      GroupBucket& group = groups_[count++];
       group.hash = hash;
       group.before = kept_[kGroups].find(hash);
       group.after.clear();
@@ -144,7 +144,7 @@ Status RunningTotalsOperator::add(Batch& states) {
     std::vector<uint32_t> changed;
     Status status = node_.formats[mark == kResultMark ? 0 : 1].encode(
         rows, [&](size_t row, std::string_view bytes) {
-          Group& group = groups[index.find(hashes[row])];
+          GroupBucket& group = groups[index.find(hashes[row])];
           add_marked(mark, bytes, group.after);
           if (mark == kResultMark && !has_record(group.before, {&mark, 1}, bytes)) {
             changed.push_back(static_cast<uint32_t>(row));
@@ -166,7 +166,7 @@ Status RunningTotalsOperator::add(Batch& states) {
   // Retract the previous results of the changed groups. With upserts that is unnecessary, because
   // the new result overwrites the row with the same key.
   old.clear();
-  for (const Group& group : groups.first(node_.gives_upserts ? 0 : count)) {
+  for (const GroupBucket& group : groups.first(node_.gives_upserts ? 0 : count)) {
     each_record(group.before, [&](std::string_view record) {
       if (record.starts_with(kResultMark) && !has_record(group.after, "", record)) {
         old.push_back(record.substr(1));
@@ -174,7 +174,7 @@ Status RunningTotalsOperator::add(Batch& states) {
     });
   }
   RETURN_IF_ERROR(give(node_.formats[0], old, true));
-  for (const Group& group : groups) {
+  for (const GroupBucket& group : groups) {
     kept_[kGroups].replace(group.hash, group.after, now());
   }
   return Status::success();
@@ -229,7 +229,7 @@ Result<std::string> RunningTotalsOperator::join_pieces(const SavedState::Key& se
   if (section != kFreshGroups) {
     return MiniBatchOperator::join_pieces(section, pieces);
   }
-  kernel::GroupStates groups(node_.aggregation);
+  kernel::GroupByState groups(node_.aggregation);
   RETURN_IF_ERROR(groups.import(pieces));
   return groups.snapshot(SnapshotScope::kAll)();
 }
@@ -244,7 +244,7 @@ Status RunningTotalsOperator::show(size_t, const ShowRows& visit) {
 
 void RunningTotalsOperator::clear() {
   MiniBatchOperator::clear();
-  fresh_ = kernel::GroupStates(node_.aggregation);
+  fresh_ = kernel::GroupByState(node_.aggregation);
 }
 
 // Processes one micro-batch (round): updates the result of each changed partition, which is the set
@@ -252,12 +252,12 @@ void RunningTotalsOperator::clear() {
 // input, earlier input rows are not stored. The new result is then computed from the previous
 // result and the new rows. Result rows can serve as input because they begin with all input
 // columns.
-Status PartitionsOperator::round() {
+Status KeyRecomputeOperator::round() {
   // A clause without keys, such as an aggregate without GROUP BY, may have a result even without
   // input. Its only partition (hash 0) is therefore always computed in the first round.
   std::vector<uint64_t> hashes(is_first_ && node_.is_one_group && node_.is_updating ? 1 : 0, 0);
-  std::vector<Partitions::List> waiting;
-  std::map<uint64_t, Changes> large;
+  std::vector<KeyedRecordStore::List> waiting;
+  std::map<uint64_t, KeyDelta> large;
   Rows further;
   for (size_t input = 0; input < waiting_.size(); ++input) {
     for (const auto& [hash, rows] : waiting.emplace_back(waiting_[input].drain())) {
@@ -266,7 +266,7 @@ Status PartitionsOperator::round() {
         list_marked('+', rows.records, further);
         continue;
       }
-      Changes changes = changes_in(rows.records);
+      KeyDelta changes = changes_in(rows.records);
       if (should_adjust(hash, changes)) {
         large[hash] = std::move(changes);
         continue;
@@ -297,7 +297,7 @@ Status PartitionsOperator::round() {
   return compute(hashes, {});
 }
 
-Status PartitionsOperator::compute(const std::vector<uint64_t>& hashes, const Rows& further) {
+Status KeyRecomputeOperator::compute(const std::vector<uint64_t>& hashes, const Rows& further) {
   if (hashes.empty()) {
     return Status::success();
   }
@@ -324,7 +324,7 @@ Status PartitionsOperator::compute(const std::vector<uint64_t>& hashes, const Ro
   return give(difference);
 }
 
-Status PartitionsOperator::each_result(const std::vector<Rows>& inputs, const EachResult& visit) {
+Status KeyRecomputeOperator::each_result(const std::vector<Rows>& inputs, const EachResult& visit) {
   return run(inputs, [&](Batch& rows) {
     std::vector<uint64_t> keys;
     if (node_.result_key) {
@@ -341,7 +341,7 @@ Status PartitionsOperator::each_result(const std::vector<Rows>& inputs, const Ea
 // incremental update leaves removed rows in memory as garbage. Once garbage would make up a third
 // of the group's bytes, the group is recomputed, which frees the garbage. So an incremental update
 // never removes a group's last row. The first round (micro-batch) always recomputes.
-bool PartitionsOperator::should_adjust(uint64_t hash, const Changes& changes) const {
+bool KeyRecomputeOperator::should_adjust(uint64_t hash, const KeyDelta& changes) const {
   if (node_.sums.empty() || is_first_) {
     return false;
   }
@@ -350,14 +350,14 @@ bool PartitionsOperator::should_adjust(uint64_t hash, const Changes& changes) co
          kept_[0].garbage_bytes(hash) + changes.removed.size() < bytes / 3;
 }
 
-Status PartitionsOperator::adjust(const std::map<uint64_t, Changes>& groups,
-                                  std::vector<uint64_t>& stale) {
+Status KeyRecomputeOperator::adjust(const std::map<uint64_t, KeyDelta>& groups,
+                                    std::vector<uint64_t>& stale) {
   RowDelta input;
   for (const auto& [hash, changes] : groups) {
     each_record(changes.added, [&](std::string_view row) { input.add(row, 1); });
     each_record(changes.removed, [&](std::string_view row) { input.add(row, -1); });
   }
-  std::unordered_map<uint64_t, Changes> results;
+  std::unordered_map<uint64_t, KeyDelta> results;
   for (const bool are_removed : {false, true}) {
     if (const Rows rows = input.rows(are_removed); !rows.empty()) {
       RETURN_IF_ERROR(each_result({rows}, [&](uint64_t hash, std::string_view row) {
@@ -390,7 +390,7 @@ Status PartitionsOperator::adjust(const std::map<uint64_t, Changes>& groups,
   return give(output);
 }
 
-Status PartitionsOperator::show(size_t input, const ShowRows& visit) {
+Status KeyRecomputeOperator::show(size_t input, const ShowRows& visit) {
   return show_records(kept_[input], node_.formats[input], visit);
 }
 
@@ -430,7 +430,7 @@ Status UpdatingJoinOperator::add_join(const Keys& keys, bool is_after, RowDelta&
   std::vector<Rows> inputs(2);
   for (const auto& [hash, key] : keys) {
     for (const size_t side : {0, 1}) {
-      const Changes& changes = key.sides[side];
+      const KeyDelta& changes = key.sides[side];
       const bool is_alone = node_.is_linear[side] && !key.has_changed(1 - side);
       const std::string_view changed = is_after ? changes.added : changes.removed;
       list_records(is_alone ? changed : kept_[side].find(hash), inputs[side]);
@@ -500,14 +500,14 @@ Status UpsertOperator::show(size_t, const ShowRows& visit) {
   return node_.result.decode(rows, visit);
 }
 
-Status ChangesOperator::push(size_t, Batch& batch) {
+Status ChangelogOperator::push(size_t, Batch& batch) {
   const std::vector<bool> are_taken_back = kernel::flags_in(batch, node_.result.columns());
   return node_.result.encode(batch, [&](size_t row, std::string_view bytes) {
     wait(0, 0, are_taken_back[row] ? "-" : "+", bytes);
   });
 }
 
-Status ChangesOperator::round() {
+Status ChangelogOperator::round() {
   RowDelta difference;
   each_record(waiting_[0].find(0), [&difference](std::string_view record) {
     difference.add(record.substr(1), record.starts_with('-') ? -1 : 1);
@@ -545,7 +545,7 @@ Status ChangesOperator::round() {
   return give(node_.result, added, false);
 }
 
-Status ChangesOperator::each_key(const Rows& rows, const EachKey& visit) const {
+Status ChangelogOperator::each_key(const Rows& rows, const EachKey& visit) const {
   size_t row = 0;
   return node_.result.decode(rows, [&](Batch& batch) {
     return node_.sink_key->push(batch, [&](Batch& keys) {

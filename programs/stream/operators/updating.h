@@ -16,7 +16,7 @@ namespace quorate::stream {
 // aggregates have seen.
 class RunningTotalsOperator final : public MiniBatchOperator {
  public:
-  explicit RunningTotalsOperator(const kernel::Node& node)
+  explicit RunningTotalsOperator(const kernel::PlanNode& node)
       : MiniBatchOperator(node, 2), fresh_(node.aggregation) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
@@ -34,7 +34,7 @@ class RunningTotalsOperator final : public MiniBatchOperator {
  private:
   // The encoded state of all GROUP BY groups whose keys hash to `hash`. add() merges new aggregate
   // states into `before`, and puts the result in `after`.
-  struct Group {
+  struct GroupBucket {
     uint64_t hash = 0;
     std::string_view before;
     std::string after;
@@ -46,18 +46,19 @@ class RunningTotalsOperator final : public MiniBatchOperator {
   [[nodiscard]] Status add(Batch& states);
   [[nodiscard]] Status expire();
 
-  kernel::GroupStates fresh_;  // aggregates the rows that have arrived since the last round
-  std::vector<Group> groups_ = std::vector<Group>(kernel::kBatchRowsMax);  // scratch space of add()
+  kernel::GroupByState fresh_;  // aggregates the rows that have arrived since the last round
+  std::vector<GroupBucket> groups_ =
+      std::vector<GroupBucket>(kernel::kBatchRowsMax);  // scratch space of add()
   RowSampler sample_;
 };
 
-// PartitionsOperator runs its query over all rows of the changed keys, and emits the difference
+// KeyRecomputeOperator runs its query over all rows of the changed keys, and emits the difference
 // from their previous result. That result is stored rather than recomputed, because a retraction
 // must match the row that was emitted, and a query such as a top-n may break ties differently each
 // time.
-class PartitionsOperator final : public MiniBatchOperator {
+class KeyRecomputeOperator final : public MiniBatchOperator {
  public:
-  explicit PartitionsOperator(const kernel::Node& node)
+  explicit KeyRecomputeOperator(const kernel::PlanNode& node)
       : MiniBatchOperator(node, node.keeps_result_only ? 1 : node.inputs.size() + 1) {}
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
@@ -66,10 +67,10 @@ class PartitionsOperator final : public MiniBatchOperator {
   // Runs the query again for the keys with these `hashes`, and emits the changes to the result. The
   // query reads the stored rows of those keys and the extra rows in `further`.
   [[nodiscard]] Status compute(const std::vector<uint64_t>& hashes, const Rows& further);
-  [[nodiscard]] bool should_adjust(uint64_t hash, const Changes& changes) const;
+  [[nodiscard]] bool should_adjust(uint64_t hash, const KeyDelta& changes) const;
   // Updates the sums of large GROUP BY groups incrementally, from only the added and removed rows.
   // If a group needs a full recomputation, its hash is appended to `stale`.
-  [[nodiscard]] Status adjust(const std::map<uint64_t, Changes>& groups,
+  [[nodiscard]] Status adjust(const std::map<uint64_t, KeyDelta>& groups,
                               std::vector<uint64_t>& stale);
   // Runs the query, and calls `visit` with each encoded row of its result and the hash of its key.
   using EachResult = std::function<void(uint64_t hash, std::string_view row)>;
@@ -78,21 +79,21 @@ class PartitionsOperator final : public MiniBatchOperator {
 
 // UpdatingJoinOperator computes the join twice for each changed key, over its old rows and over its
 // new rows, and emits the difference. There is a shortcut if only one side has changed and its rows
-// can be joined independently of each other (Node::is_linear). Then only the changed rows are
+// can be joined independently of each other (PlanNode::is_linear). Then only the changed rows are
 // joined with the other side.
 class UpdatingJoinOperator final : public MiniBatchOperator {
  public:
-  explicit UpdatingJoinOperator(const kernel::Node& node) : MiniBatchOperator(node, 2) {}
+  explicit UpdatingJoinOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 2) {}
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
  private:
-  struct Key {
-    std::array<Changes, 2> sides;
+  struct KeyChanges {
+    std::array<KeyDelta, 2> sides;
     [[nodiscard]] bool has_changed(size_t side) const {
       return !sides[side].added.empty() || !sides[side].removed.empty();
     }
   };
-  using Keys = std::unordered_map<uint64_t, Key>;
+  using Keys = std::unordered_map<uint64_t, KeyChanges>;
 
   [[nodiscard]] Status round() override;
   [[nodiscard]] Status add_join(const Keys& keys, bool is_after, RowDelta& difference);
@@ -102,7 +103,7 @@ class UpdatingJoinOperator final : public MiniBatchOperator {
 // row when a newer one replaces it.
 class UpsertOperator final : public MiniBatchOperator {
  public:
-  explicit UpsertOperator(const kernel::Node& node) : MiniBatchOperator(node, 1) {}
+  explicit UpsertOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
@@ -110,12 +111,12 @@ class UpsertOperator final : public MiniBatchOperator {
   [[nodiscard]] Status round() override;
 };
 
-// ChangesOperator turns the output of a query that can retract rows into changes for the sink. If
+// ChangelogOperator turns the output of a query that can retract rows into changes for the sink. If
 // the sink has a key, a retraction and a new row with the same key become a single update. The
 // operator fails if two current result rows have the same sink key.
-class ChangesOperator final : public MiniBatchOperator {
+class ChangelogOperator final : public MiniBatchOperator {
  public:
-  explicit ChangesOperator(const kernel::Node& node) : MiniBatchOperator(node, 1) {}
+  explicit ChangelogOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
 
  private:

@@ -14,10 +14,10 @@
 
 namespace quorate::stream {
 
-CheckpointStore::CheckpointStore(const std::string& root)
+CheckpointFileStore::CheckpointFileStore(const std::string& root)
     : bucket_(root.starts_with(s3::kScheme) ? std::make_unique<s3::S3Bucket>() : nullptr) {}
 
-Status CheckpointStore::write(const std::string& place, std::string_view bytes) {
+Status CheckpointFileStore::write(const std::string& place, std::string_view bytes) {
   if (bucket_ != nullptr) {
     return bucket_->put(place, framed_checkpoint(bytes));
   }
@@ -26,7 +26,7 @@ Status CheckpointStore::write(const std::string& place, std::string_view bytes) 
   return write_checkpoint_file(place, bytes);
 }
 
-Result<std::string> CheckpointStore::read(const std::string& place) {
+Result<std::string> CheckpointFileStore::read(const std::string& place) {
   if (bucket_ == nullptr) {
     return read_checkpoint_file(place);
   }
@@ -38,7 +38,7 @@ Result<std::string> CheckpointStore::read(const std::string& place) {
   return unframed_checkpoint(*bytes, place);
 }
 
-std::vector<std::string> CheckpointStore::list(const std::string& folder) {
+std::vector<std::string> CheckpointFileStore::list(const std::string& folder) {
   std::vector<std::string> names;
   if (bucket_ != nullptr) {
     const auto found = bucket_->list(folder + "/");
@@ -54,7 +54,7 @@ std::vector<std::string> CheckpointStore::list(const std::string& folder) {
   return names;
 }
 
-void CheckpointStore::remove(const std::string& place) {
+void CheckpointFileStore::remove(const std::string& place) {
   if (bucket_ != nullptr) {
     (void)bucket_->remove(place);
   } else {
@@ -110,7 +110,8 @@ Result<std::string> unpacked(const std::string& state) {
 // Builds the request that reports a completed checkpoint to the cluster. The caller must still set
 // either `state` (the checkpoint's bytes) or `place` (the path of its file). Both arguments must
 // outlive the request, which holds views into them.
-verbs::CommitCheckpoint completion_of(const Checkpoint& checkpoint, const Assignment& assignment) {
+verbs::CommitCheckpoint completion_of(const StoredCheckpoint& checkpoint,
+                                      const Assignment& assignment) {
   const LoadMetrics& load = checkpoint.load;
   verbs::CommitCheckpoint complete = {
       .worker = assignment.worker.name,
@@ -150,7 +151,7 @@ verbs::CommitCheckpoint completion_of(const Checkpoint& checkpoint, const Assign
   return complete;
 }
 
-class ClusterCheckpoints final : public Checkpoints {
+class ClusterCheckpoints final : public CheckpointStorage {
  public:
   ClusterCheckpoints(Client& client, const Assignment& assignment)
       : client_(client),
@@ -163,12 +164,12 @@ class ClusterCheckpoints final : public Checkpoints {
     if (assignment_.worker.checkpoints.empty()) {
       return kHeldBytesMax;
     }
-    return Checkpoints::held_bytes_max();
+    return CheckpointStorage::held_bytes_max();
   }
 
-  Result<std::optional<Checkpoint>> newest() override {
+  Result<std::optional<StoredCheckpoint>> newest() override {
     if (assignment_.number == 0) {
-      return std::optional<Checkpoint>();
+      return std::optional<StoredCheckpoint>();
     }
     auto checkpoint = read_checkpoint(assignment_.number, assignment_.place, assignment_.state);
     RETURN_IF_ERROR(checkpoint);
@@ -177,7 +178,7 @@ class ClusterCheckpoints final : public Checkpoints {
     return std::optional(std::move(*checkpoint));
   }
 
-  Status complete(const Checkpoint& checkpoint) override {
+  Status complete(const StoredCheckpoint& checkpoint) override {
     verbs::CommitCheckpoint verb = completion_of(checkpoint, assignment_);
     const std::string place = directory() + "/" + checkpoint.name.text();
     // A small checkpoint is stored in the Raft log, unless it depends on checkpoint files. Others
@@ -214,10 +215,10 @@ class ClusterCheckpoints final : public Checkpoints {
   }
 
   Result<std::string> read(const std::string& name) const override {
-    return CheckpointStore(directory()).read(directory() + "/" + name);
+    return CheckpointFileStore(directory()).read(directory() + "/" + name);
   }
 
-  // Each call creates its own CheckpointStore, because the checkpoint thread and the compaction
+  // Each call creates its own CheckpointFileStore, because the checkpoint thread and the compaction
   // thread may call write() concurrently.
   Status write(const CheckpointName& name, std::string_view bytes) override {
     if (assignment_.worker.checkpoints.empty()) {
@@ -226,7 +227,7 @@ class ClusterCheckpoints final : public Checkpoints {
           "the state of the job is too large for the cluster's Raft log. Start the workers "
           "with --checkpoints PLACE: a directory that all of them share, or s3://BUCKET");
     }
-    return CheckpointStore(directory()).write(directory() + "/" + name.text(), bytes);
+    return CheckpointFileStore(directory()).write(directory() + "/" + name.text(), bytes);
   }
 
  private:
@@ -256,15 +257,15 @@ class ClusterCheckpoints final : public Checkpoints {
 
   Client& client_;
   const Assignment& assignment_;
-  CheckpointStore store_;
+  CheckpointFileStore store_;
   bool has_files_;  // the folder may contain files to delete, even from an earlier attempt
 };
 
 }  // namespace
 
-Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
-                                   const std::string& state) {
-  Checkpoint checkpoint{.name = {.number = number}};
+Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& place,
+                                         const std::string& state) {
+  StoredCheckpoint checkpoint{.name = {.number = number}};
   if (place.empty()) {
     auto bytes = unpacked(state);
     RETURN_IF_ERROR(bytes);
@@ -277,7 +278,7 @@ Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
   }
   checkpoint.name = *name;
   checkpoint.read = [folder = folder_of(place)](const std::string& file) {
-    auto bytes = CheckpointStore(folder).read(folder + "/" + file);
+    auto bytes = CheckpointFileStore(folder).read(folder + "/" + file);
     if (!bytes.ok()) {
       bytes = bytes.status().saying(
           bytes.status().message() +
@@ -293,7 +294,8 @@ Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
   return checkpoint;
 }
 
-std::unique_ptr<Checkpoints> cluster_checkpoints(Client& client, const Assignment& assignment) {
+std::unique_ptr<CheckpointStorage> cluster_checkpoints(Client& client,
+                                                       const Assignment& assignment) {
   return std::make_unique<ClusterCheckpoints>(client, assignment);
 }
 

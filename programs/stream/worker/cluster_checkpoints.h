@@ -15,12 +15,12 @@
 
 namespace quorate::stream {
 
-// CheckpointStore: checkpoint files in a directory that all workers share, or in S3.
-class CheckpointStore {
+// CheckpointFileStore: checkpoint files in a directory that all workers share, or in S3.
+class CheckpointFileStore {
  public:
   // `root` is a directory or a URL s3://bucket/folder. The other functions take full paths that
   // start with it.
-  explicit CheckpointStore(const std::string& root);
+  explicit CheckpointFileStore(const std::string& root);
 
   // Writes the file atomically and durably.
   [[nodiscard]] Status write(const std::string& place, std::string_view bytes);
@@ -35,11 +35,11 @@ class CheckpointStore {
 
 // Loads a checkpoint that the cluster has recorded. A small checkpoint is passed directly in
 // `state`. A large checkpoint is read from the file at the path `place`.
-[[nodiscard]] Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
-                                                 const std::string& state);
+[[nodiscard]] Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& place,
+                                                       const std::string& state);
 
 // `client` and `assignment` must outlive the returned object.
-[[nodiscard]] std::unique_ptr<Checkpoints> cluster_checkpoints(Client& client,
-                                                               const Assignment& assignment);
+[[nodiscard]] std::unique_ptr<CheckpointStorage> cluster_checkpoints(Client& client,
+                                                                     const Assignment& assignment);
 
 }  // namespace quorate::stream

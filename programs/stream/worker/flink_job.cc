@@ -33,7 +33,7 @@ namespace quorate::stream::flink {
 //   GET  /v1/sessions/S/operations/O/status        until it is FINISHED
 //   GET  /v1/sessions/S/operations/O/result/0      its rows, or the job ID for an INSERT
 
-struct FlinkJob {
+struct FlinkJobStatus {
   std::string id;
   std::string name;
   std::string state;  // RUNNING, FINISHED, FAILED, CANCELED and others
@@ -53,7 +53,7 @@ class FlinkGateway {
   // kInvalidArgument if Flink rejects a statement. After any other error, the job may have started.
   [[nodiscard]] Result<std::string> submit(const std::vector<std::string>& statements);
   // Returns all jobs that Flink knows, the newest first.
-  [[nodiscard]] Result<std::vector<FlinkJob>> jobs();
+  [[nodiscard]] Result<std::vector<FlinkJobStatus>> jobs();
   // Stops the job, with a savepoint if Flink has a savepoint directory.
   [[nodiscard]] Status stop(const std::string& id);
 
@@ -172,13 +172,13 @@ Result<std::string> FlinkGateway::submit(const std::vector<std::string>& stateme
   return job;
 }
 
-Result<std::vector<FlinkJob>> FlinkGateway::jobs() {
+Result<std::vector<FlinkJobStatus>> FlinkGateway::jobs() {
   const auto result = run("SHOW JOBS");
   RETURN_IF_ERROR(result);
   boost::system::error_code error;
   const json::value all(*result);
   const json::value* const rows = all.find_pointer("/results/data", error);
-  std::vector<std::pair<std::string, FlinkJob>> found;  // {start time, job}
+  std::vector<std::pair<std::string, FlinkJobStatus>> found;  // {start time, job}
   for (size_t i = 0; rows != nullptr && rows->is_array() && i < rows->get_array().size(); ++i) {
     const json::value* const fields = rows->get_array()[i].find_pointer("/fields", error);
     if (fields == nullptr || !fields->is_array() || fields->get_array().size() < 4) {
@@ -188,11 +188,11 @@ Result<std::vector<FlinkJob>> FlinkGateway::jobs() {
     for (const json::value& field : fields->get_array()) {
       texts.push_back(field.is_string() ? std::string(field.get_string()) : json::serialize(field));
     }
-    found.emplace_back(texts[3], FlinkJob{texts[0], texts[1], texts[2]});
+    found.emplace_back(texts[3], FlinkJobStatus{texts[0], texts[1], texts[2]});
   }
   std::stable_sort(found.begin(), found.end(),
                    [](const auto& a, const auto& b) { return a.first > b.first; });
-  std::vector<FlinkJob> jobs;
+  std::vector<FlinkJobStatus> jobs;
   for (auto& [begun, job] : found) {
     jobs.push_back(std::move(job));
   }
@@ -273,7 +273,7 @@ Result<std::string> start(Client& client, flink::FlinkGateway& gateway,
                           const Assignment& assignment) {
   const auto jobs = gateway.jobs();
   RETURN_IF_ERROR(jobs);
-  for (const flink::FlinkJob& job : *jobs) {
+  for (const flink::FlinkJobStatus& job : *jobs) {
     if (is_earlier(job.name, assignment) && !job.has_ended()) {
       RETURN_IF_ERROR(gateway.stop(job.id));
     }
@@ -290,7 +290,7 @@ Result<std::string> start(Client& client, flink::FlinkGateway& gateway,
                                              return marks.open(all, "");
                                            });
   RETURN_IF_ERROR(translated);
-  const auto known = std::ranges::find(*jobs, name_of(assignment), &flink::FlinkJob::name);
+  const auto known = std::ranges::find(*jobs, name_of(assignment), &flink::FlinkJobStatus::name);
   Result<std::string> id = known == jobs->end() ? std::string() : known->id;
   if (id->empty()) {
     RETURN_IF_ERROR(marks.publish());  // a job in Flink always starts without state
@@ -323,8 +323,8 @@ Result<std::string> start(Client& client, flink::FlinkGateway& gateway,
 // so a new one is opened.
 Status follow(OpenGateway& gateway, const std::string& id, const Assignment& assignment) {
   for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
-    const auto jobs =
-        gateway.ok() ? (*gateway)->jobs() : Result<std::vector<flink::FlinkJob>>(gateway.status());
+    const auto jobs = gateway.ok() ? (*gateway)->jobs()
+                                   : Result<std::vector<flink::FlinkJobStatus>>(gateway.status());
     if (row_of(jobs.status().code()).retry != RetrySafety::kNo) {
       if (auto again = open(assignment); again.ok()) {
         gateway = std::move(again);
@@ -333,7 +333,7 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
     }
     RETURN_IF_ERROR(jobs);
     const auto job = std::find_if(jobs->begin(), jobs->end(),
-                                  [&id](const flink::FlinkJob& one) { return one.id == id; });
+                                  [&id](const flink::FlinkJobStatus& one) { return one.id == id; });
     if (job == jobs->end()) {
       return Status(Code::kNotFound, "Flink does not know the job " + id + " any more");
     }
@@ -346,7 +346,7 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
     }
     // Stop duplicates of the job. A worker that had the job earlier may still have submitted it to
     // Flink after start() found no such job there.
-    for (const flink::FlinkJob& other : *jobs) {
+    for (const flink::FlinkJobStatus& other : *jobs) {
       if (other.name == job->name && other.id != id && !other.has_ended()) {
         RETURN_IF_ERROR((*gateway)->stop(other.id));
       }
@@ -392,12 +392,12 @@ Status follow_in_flink(Client& client, const Assignment& assignment) {
     RETURN_IF_ERROR(gateway);
     id = start(client, **gateway, assignment);
     RETURN_IF_ERROR(id);
-    const Status told =
+    const Status report_status =
         cluster_checkpoints(client, assignment)
             ->complete({.name = {.number = assignment.number + 1}, .bytes = *id + owner});
-    is_unwanted = is_unwanted || told.code() == Code::kLeaseLost;
+    is_unwanted = is_unwanted || report_status.code() == Code::kLeaseLost;
     if (!is_unwanted) {
-      RETURN_IF_ERROR(told);
+      RETURN_IF_ERROR(report_status);
     }
   }
   const Status status = follow(gateway, *id, assignment);

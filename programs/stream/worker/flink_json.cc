@@ -112,7 +112,7 @@ std::string json_to_varchar(const std::string& json) {
          R"(|[^"\s]++', 0), '') END)";
 }
 
-std::string MessageFields::add(const JsonPath& path, const std::string& type) {
+std::string UsedMessageFields::add(const JsonPath& path, const std::string& type) {
   // A missing field fails the job instead of becoming NULL. The message might have the field with
   // different capitalization, which Quorate's own engine would accept but this pattern does not.
   checks_ += fail_unless("REGEXP(" + match_arguments(path, "") + ")",
@@ -130,7 +130,7 @@ std::string MessageFields::add(const JsonPath& path, const std::string& type) {
 // an UNNEST of a one-element array, which acts as an optimization barrier. Without the barrier,
 // Flink could apply a query's filter before the checks, and would extract a field again for each
 // use.
-std::string MessageFields::from_clause(const std::string& source) const {
+std::string UsedMessageFields::from_clause(const std::string& source) const {
   const std::string message = kMessageColumn;
   return " FROM (SELECT * FROM " + kernel::flink_name(source) + " WHERE " + kHasMessage +
          ") AS m CROSS JOIN UNNEST(ARRAY[CASE" +

@@ -28,8 +28,8 @@ using JsonPath = std::vector<std::string>;
 // Returns an expression that converts the result of json_field() to the value of a VARCHAR column.
 [[nodiscard]] std::string json_to_varchar(const std::string& json);
 
-// MessageFields collects the fields that a query reads from the messages of a source.
-class MessageFields {
+// UsedMessageFields collects the fields that a query reads from the messages of a source.
+class UsedMessageFields {
  public:
   // Registers a field, and returns a SQL expression for its value as json_field() would extract it.
   [[nodiscard]] std::string add(const JsonPath& path, const std::string& type);

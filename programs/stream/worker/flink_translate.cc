@@ -54,7 +54,7 @@ Result<std::string> login_of(Properties& given) {
 
 // Converts the settings of librdkafka to those of the Java client. Certificates and keys are sent
 // as text, because the machines of Flink do not have the worker's files.
-Result<Properties> client_settings(const kernel::Table& table, bool reads_files) {
+Result<Properties> client_settings(const kernel::ConnectorTable& table, bool reads_files) {
   static const Properties kNames = {{"security.protocol", "security.protocol"},
                                     {"sasl.mechanism", "sasl.mechanism"},
                                     {"sasl.username", ""},
@@ -105,7 +105,7 @@ Result<Properties> client_settings(const kernel::Table& table, bool reads_files)
   return result;
 }
 
-Status check_table(const kernel::Table& table) {
+Status check_table(const kernel::ConnectorTable& table) {
   static const std::set<std::string> kCarried = {
       "ahead", "brokers",  "connector", "delivery",  "format", "idle",       "keep",  "key",
       "path",  "settings", "start",     "state_ttl", "stop",   "timestamps", "topic", "watermark"};
@@ -134,7 +134,7 @@ Status check_table(const kernel::Table& table) {
 }
 
 // Returns the options that a table has both as a source and as a sink.
-Result<Properties> connector_of(const kernel::Table& table, const std::string& job) {
+Result<Properties> connector_of(const kernel::ConnectorTable& table, const std::string& job) {
   if (!is_in_kafka(table)) {
     return Properties{{"connector", "filesystem"}, {"path", option(table, "path")}};
   }
@@ -175,13 +175,13 @@ std::string primary_key(const std::vector<std::string>& key) {
 
 // Returns SQL that converts a numeric timestamp field to microseconds since 1970.
 // REQUIRES: the table's option `timestamps` names a numeric format.
-std::string micros_in_field(const kernel::Table& table, const std::string& field) {
+std::string micros_in_field(const kernel::ConnectorTable& table, const std::string& field) {
   return "CAST(ROUND(CAST(" + field + " AS DOUBLE) * " +
          (timestamps_of(table) == "s" ? "1000000" : "1000") + ", 0) AS BIGINT)";
 }
 
 // Returns SQL that converts a timestamp field to a string that Flink can cast to TIMESTAMP.
-std::string time_in_field(const kernel::Table& table, const std::string& field) {
+std::string time_in_field(const kernel::ConnectorTable& table, const std::string& field) {
   if (timestamps_of(table) == "zoned") {
     // Validate the date separately, because Flink's cast to TIMESTAMP would silently turn February
     // 30 into the last day of February.
@@ -195,12 +195,12 @@ std::string time_in_field(const kernel::Table& table, const std::string& field) 
          ", 1000) + 1000, 1000) AS STRING), 3, '0')";
 }
 
-std::string value_name(const kernel::Column& column) {
+std::string value_name(const kernel::ColumnSpec& column) {
   return flink_name(column.name + kernel::kFlinkValueSuffix);
 }
 
 // Returns an expression that converts the result of json_field() to the type of its column.
-std::string parsed_field(const kernel::Table& table, const kernel::Column& column,
+std::string parsed_field(const kernel::ConnectorTable& table, const kernel::ColumnSpec& column,
                          const std::string& field) {
   const std::string type = kernel::flink_type(column.type);
   const std::string text = column.type == "TIMESTAMP" ? time_in_field(table, field) : field;
@@ -234,8 +234,8 @@ constexpr const char* kPositionColumns =
 // Debezium writes a deletion as a delete event followed by a tombstone, and Kafka's log compaction
 // may leave only the tombstone. This function adds a second source to `statements`, which reads the
 // keys of tombstones. It returns the query `rows`, minus the rows whose key has a later tombstone.
-std::string add_tombstones(const kernel::Table& table, const std::string& rows, Properties options,
-                           std::vector<std::string>& statements) {
+std::string add_tombstones(const kernel::ConnectorTable& table, const std::string& rows,
+                           Properties options, std::vector<std::string>& statements) {
   options.erase("format");
   options.insert({{"key.format", "json"},
                   {"key.json.ignore-parse-errors", "true"},
@@ -245,7 +245,8 @@ std::string add_tombstones(const kernel::Table& table, const std::string& rows, 
   std::string values;
   std::string matches;
   for (const std::string& name : table.key) {
-    const kernel::Column& column = *std::ranges::find(table.columns, name, &kernel::Column::name);
+    const kernel::ColumnSpec& column =
+        *std::ranges::find(table.columns, name, &kernel::ColumnSpec::name);
     options["key.fields"] += (definitions.empty() ? "" : ";") + name;
     definitions += ", " + flink_name(name) + " STRING";
     values += ", CASE WHEN " + flink_name(name) + " IS NULL THEN " +
@@ -271,17 +272,17 @@ std::string add_tombstones(const kernel::Table& table, const std::string& rows, 
 // with the last row of each key. The events are parsed in SQL, because Flink's built-in Debezium
 // format reads a missing field as NULL, rounds decimals, and keeps the old row if an update changes
 // the key.
-std::vector<std::string> changing_source(const kernel::Table& table,
-                                         const std::vector<kernel::Column>& columns,
+std::vector<std::string> changing_source(const kernel::ConnectorTable& table,
+                                         const std::vector<kernel::ColumnSpec>& columns,
                                          const Properties& options) {
-  MessageFields fields;
+  UsedMessageFields fields;
   const std::string op = fields.add({"op"}, "ENUM");
   std::string values = is_in_kafka(table) ? ", `$partition`, `$offset`" : "";
   std::string keys;
   std::string changes_key = "FALSE";
   std::string is_complete = "TRUE";
   std::string has_old_key = "TRUE";
-  for (const kernel::Column& column : columns) {
+  for (const kernel::ColumnSpec& column : columns) {
     std::string field = fields.add({"after", column.name}, column.type);
     if (column.type == "VARCHAR") {
       is_complete += " AND " + field + " IS DISTINCT FROM '\"__debezium_unavailable_value\"'";
@@ -325,7 +326,7 @@ std::vector<std::string> changing_source(const kernel::Table& table,
 //
 // An event time before 1970 fails the job. Without this check, Flink operators that start with a
 // watermark of 0 would silently drop the row.
-Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
+Result<std::string> watermark_of(const kernel::ConnectorTable& table, bool has_session) {
   if (!table.delay || *table.delay % kernel::kFlinkTimeUnit != 0) {
     return unsupported("the watermark of table " + table.name +
                        ", which must be a column minus a constant number of milliseconds");
@@ -356,10 +357,10 @@ Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
 
 // Returns the columns of a source that the translated queries need. The result has at least one
 // column, even if they need none.
-Result<std::vector<kernel::Column>> needed_columns(const kernel::Table& table,
-                                                   const std::string& queries) {
-  std::vector<kernel::Column> columns;
-  for (const kernel::Column& column : table.columns) {
+Result<std::vector<kernel::ColumnSpec>> needed_columns(const kernel::ConnectorTable& table,
+                                                       const std::string& queries) {
+  std::vector<kernel::ColumnSpec> columns;
+  for (const kernel::ColumnSpec& column : table.columns) {
     const bool has_type = !kernel::flink_type(column.type).empty();
     const bool is_key = std::ranges::count(table.key, column.name) > 0;
     if (is_key && (!has_type || column.type == "DOUBLE")) {
@@ -378,7 +379,7 @@ Result<std::vector<kernel::Column>> needed_columns(const kernel::Table& table,
 
 // Returns Flink's connector options for reading the table. For Kafka, they include the offsets at
 // which reading starts and stops.
-Result<Properties> reader_of(const kernel::Table& table, const std::string& job) {
+Result<Properties> reader_of(const kernel::ConnectorTable& table, const std::string& job) {
   auto options = connector_of(table, job);
   if (options.ok() && is_in_kafka(table)) {
     options->insert(
@@ -391,8 +392,9 @@ Result<Properties> reader_of(const kernel::Table& table, const std::string& job)
   return options;
 }
 
-Result<std::vector<std::string>> source_of(const kernel::Table& table, const std::string& job,
-                                           const std::string& queries, bool has_session) {
+Result<std::vector<std::string>> source_of(const kernel::ConnectorTable& table,
+                                           const std::string& job, const std::string& queries,
+                                           bool has_session) {
   auto options = reader_of(table, job);
   RETURN_IF_ERROR(options);
   (*options)["format"] = "raw";
@@ -410,12 +412,12 @@ Result<std::vector<std::string>> source_of(const kernel::Table& table, const std
   if (table.is_changing) {
     return changing_source(table, *columns, *options);
   }
-  MessageFields fields;
+  UsedMessageFields fields;
   std::string values;
   if (has_time) {
     values = ", " + flink_name(kernel::kFlinkRowtime);
   }
-  for (const kernel::Column& column : *columns) {
+  for (const kernel::ColumnSpec& column : *columns) {
     values += ", " + parsed_field(table, column, fields.add({column.name}, column.type)) + " AS " +
               value_name(column);
   }
@@ -427,11 +429,11 @@ Result<std::vector<std::string>> source_of(const kernel::Table& table, const std
 
 // Adds the options that make Flink write Kafka message keys in the same format as Quorate's own
 // sink. Returns the names of the key columns.
-Result<std::vector<std::string>> add_key(const kernel::Table& table, Properties& options) {
+Result<std::vector<std::string>> add_key(const kernel::ConnectorTable& table, Properties& options) {
   const std::string expression = option(table, "key");
   const std::vector<std::string> key = expression.empty() ? table.key : std::vector{expression};
   for (const std::string& name : key) {
-    const auto column = std::ranges::find(table.columns, name, &kernel::Column::name);
+    const auto column = std::ranges::find(table.columns, name, &kernel::ColumnSpec::name);
     if (column == table.columns.end() || !is_in_kafka(table)) {
       return unsupported(
           "the key of table " + table.name +
@@ -465,13 +467,14 @@ struct FlinkSink {
   bool is_changelog = false;  // true if the sink has the column _deleted
 };
 
-Result<FlinkSink> sink_of(const kernel::Table& table, bool is_updating, const std::string& job) {
+Result<FlinkSink> sink_of(const kernel::ConnectorTable& table, bool is_updating,
+                          const std::string& job) {
   auto options = connector_of(table, job);
   RETURN_IF_ERROR(options);
   const auto key = add_key(table, *options);
   RETURN_IF_ERROR(key);
   std::string columns;
-  for (const kernel::Column& column : table.columns) {
+  for (const kernel::ColumnSpec& column : table.columns) {
     columns += ", " + flink_name(column.name) + " " + kernel::flink_type(column.type);
   }
   if (!is_in_kafka(table)) {
@@ -561,7 +564,7 @@ class FlinkTranslation {
           "this query: it should emit only final rows, but Flink would write rows and retract them "
           "later");
     }
-    const kernel::Table& table = *tables_.at(query.target);
+    const kernel::ConnectorTable& table = *tables_.at(query.target);
     const auto sink = sink_of(table, is_updating, job_);
     RETURN_IF_ERROR(sink);
     if (sinks_.insert(table.name).second) {
@@ -572,8 +575,8 @@ class FlinkTranslation {
           "UNION ALL");
     }
     inserts_ += insert_of(query, table.columns.size(), sink->is_changelog) + ";\n";
-    for (const kernel::Node& node : query.plan.nodes) {
-      if (node.kind == kernel::Node::Kind::kSource) {
+    for (const kernel::PlanNode& node : query.plan.nodes) {
+      if (node.kind == kernel::PlanNode::Kind::kSource) {
         sources_.insert(node.table);
       }
     }
@@ -607,7 +610,7 @@ class FlinkTranslation {
   }
 
   const std::string job_;
-  std::map<std::string, const kernel::Table*> tables_;
+  std::map<std::string, const kernel::ConnectorTable*> tables_;
   std::set<std::string> sources_;
   std::set<std::string> sinks_;
   kernel::FlinkQuery all_;  // the properties of all queries together
@@ -617,8 +620,9 @@ class FlinkTranslation {
 
 }  // namespace
 
-Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
-                                           const std::string& job, const Inspect& inspect) {
+Result<std::vector<std::string>> translate(const std::vector<SqlScript>& scripts,
+                                           const std::string& job,
+                                           const InspectJobCallback& inspect) {
   auto engine = kernel::Engine::open();
   RETURN_IF_ERROR(engine);
   kernel::Engine& checker = **engine;

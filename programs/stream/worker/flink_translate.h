@@ -16,10 +16,10 @@ namespace quorate::stream::flink {
 // Fails with the name of the first feature that cannot be translated. `job` names the job's Kafka
 // transactions. If `job` is empty, the scripts are only checked, and no local file is read. If
 // `inspect` is set, it is called with the parsed statements of the scripts.
-using Inspect = std::function<Status(const std::vector<kernel::Statement>&)>;
-[[nodiscard]] Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
+using InspectJobCallback = std::function<Status(const std::vector<kernel::Statement>&)>;
+[[nodiscard]] Result<std::vector<std::string>> translate(const std::vector<SqlScript>& scripts,
                                                          const std::string& job,
-                                                         const Inspect& inspect = {});
+                                                         const InspectJobCallback& inspect = {});
 
 // Returns the statement that changes a setting of Flink.
 [[nodiscard]] std::string setting(const std::string& name, const std::string& value);

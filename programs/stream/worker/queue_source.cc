@@ -12,7 +12,7 @@
 #include "base/codec.h"
 #include "programs/stream/connectors/decoder.h"
 #include "programs/stream/connectors/options.h"
-#include "programs/stream/worker/settled_messages.h"
+#include "programs/stream/worker/checkpointed_messages.h"
 
 namespace quorate::stream {
 namespace {
@@ -46,10 +46,10 @@ constexpr auto kEmptyInterval = std::chrono::milliseconds(500);
 // of 256 KiB.
 constexpr size_t kHeldMessagesMax = 50'000;
 
-Message parts_of(const QueueMessage& source, size_t partition) {
-  Message message{.time = source.produced_at_ms * 1'000,
-                  .partition = static_cast<int64_t>(partition),
-                  .offset = static_cast<int64_t>(source.id)};
+MessageMetadata parts_of(const QueueMessage& source, size_t partition) {
+  MessageMetadata message{.time = source.produced_at_ms * 1'000,
+                          .partition = static_cast<int64_t>(partition),
+                          .offset = static_cast<int64_t>(source.id)};
   if (!source.key.empty()) {
     message.key = source.key;
   }
@@ -61,8 +61,8 @@ Message parts_of(const QueueMessage& source, size_t partition) {
 
 class QueueSource final : public Source {
  public:
-  QueueSource(Client& client, kernel::Engine& engine, kernel::Table table,
-              const Assignment* assignment, KeepClaim keep_claim)
+  QueueSource(Client& client, kernel::Engine& engine, kernel::ConnectorTable table,
+              const Assignment* assignment, RenewLockCallback keep_claim)
       : client_(client),
         engine_(engine),
         table_(std::move(table)),
@@ -102,7 +102,7 @@ class QueueSource final : public Source {
 
   Result<bool> read(const kernel::BatchVisitor& visit) override {
     if (!decoder_) {
-      auto decoder = Decoder::make(engine_, table_, "");
+      auto decoder = RowDecoder::make(engine_, table_, "");
       RETURN_IF_ERROR(decoder);
       decoder_ = std::move(*decoder);
     }
@@ -123,7 +123,7 @@ class QueueSource final : public Source {
     is_ready_ = !messages->empty();
     struct NewMessages {
       std::vector<std::string_view> bodies;
-      std::vector<Message> messages;
+      std::vector<MessageMetadata> messages;
     };
     std::map<size_t, NewMessages> fresh;  // by partition
     Messages known;
@@ -242,9 +242,9 @@ class QueueSource final : public Source {
       // again whether it is partitioned.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
     }
-    // The job holds a lock on the queue (QueueClaim). Each renewal also turns off the queue's limit
-    // on deliveries per message, since restarts cause redeliveries. The queue may not have existed
-    // at the last renewal, so renew again when the first messages arrive.
+    // The job holds a lock on the queue (QueueReaderLock). Each renewal also turns off the queue's
+    // limit on deliveries per message, since restarts cause redeliveries. The queue may not have
+    // existed at the last renewal, so renew again when the first messages arrive.
     if (!has_read_ && !messages->empty()) {
       RETURN_IF_ERROR(keep_claim_(true));
     }
@@ -361,19 +361,19 @@ class QueueSource final : public Source {
 
   Client& client_;
   kernel::Engine& engine_;
-  const kernel::Table table_;
+  const kernel::ConnectorTable table_;
   Queue queue_;
-  const KeepClaim keep_claim_;
+  const RenewLockCallback keep_claim_;
   const Assignment* const assignment_;
   const Fence fence_;
   bool is_divided_ = false;   // the queue has several partitions
   Clock::time_point ask_at_;  // when check_job() next asks the cluster
   bool expects_returns_;      // another process may hold messages that will be redelivered
-  std::unique_ptr<Decoder> decoder_;
+  std::unique_ptr<RowDecoder> decoder_;
   // A message is only acknowledged once a completed checkpoint covers it. Maps the id of each
   // processed message that still waits for that to the receipt of its latest delivery.
   std::map<std::string, std::string> held_;
-  SettledMessages settled_;
+  CheckpointedMessages settled_;
   Clock::time_point extend_at_;
   // The latest watermark of each partition. A message's partition is its id modulo the number of
   // partitions.
@@ -398,9 +398,9 @@ class QueueSource final : public Source {
 }  // namespace
 
 Result<std::unique_ptr<Source>> open_queue_source(Client& client, kernel::Engine& engine,
-                                                  const kernel::Table& table,
+                                                  const kernel::ConnectorTable& table,
                                                   const Assignment* assignment,
-                                                  KeepClaim keep_claim) {
+                                                  RenewLockCallback keep_claim) {
   auto source =
       std::make_unique<QueueSource>(client, engine, table, assignment, std::move(keep_claim));
   RETURN_IF_ERROR(source->check_other_readers(0));

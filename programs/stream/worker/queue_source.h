@@ -25,12 +25,13 @@ namespace quorate::stream {
 
 // open_queue_source() creates the source. `client` and `assignment` must outlive it. `assignment`
 // is null for a local job (`quorate stream run`). A lock ensures that only one job reads the queue.
-// The source calls `keep_claim` to renew that lock before it receives messages (see QueueClaim).
-using KeepClaim = std::function<Status(bool is_urgent)>;
+// The source calls `keep_claim` to renew that lock before it receives messages (see
+// QueueReaderLock).
+using RenewLockCallback = std::function<Status(bool is_urgent)>;
 [[nodiscard]] Result<std::unique_ptr<Source>> open_queue_source(Client& client,
                                                                 kernel::Engine& engine,
-                                                                const kernel::Table& table,
+                                                                const kernel::ConnectorTable& table,
                                                                 const Assignment* assignment,
-                                                                KeepClaim keep_claim);
+                                                                RenewLockCallback keep_claim);
 
 }  // namespace quorate::stream

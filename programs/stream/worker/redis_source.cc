@@ -54,11 +54,11 @@ std::string json_of_field(const std::string& text, const std::string& type) {
   return json_text(text);
 }
 
-class RedisSource final : public Source {
+class RedisStreamSource final : public Source {
  public:
-  RedisSource(Client& client, kernel::Engine& engine, kernel::Table table)
+  RedisStreamSource(Client& client, kernel::Engine& engine, kernel::ConnectorTable table)
       : client_(client), engine_(engine), table_(std::move(table)), key_(name_in_cluster(table_)) {
-    for (const kernel::Column& column : read_table(table_).columns) {
+    for (const kernel::ColumnSpec& column : read_table(table_).columns) {
       names_.push_back(column.name);
       types_.push_back(column.type);
     }
@@ -82,7 +82,7 @@ class RedisSource final : public Source {
 
   Result<bool> read(const kernel::BatchVisitor& visit) override {
     if (!decoder_) {  // the used columns are only known once all queries are planned
-      auto decoder = Decoder::make(engine_, table_, "");
+      auto decoder = RowDecoder::make(engine_, table_, "");
       RETURN_IF_ERROR(decoder);
       decoder_ = std::move(*decoder);
     }
@@ -191,11 +191,11 @@ class RedisSource final : public Source {
 
   Status decode(const std::vector<Reply>& entries, const kernel::BatchVisitor& visit) {
     std::vector<std::string> objects;
-    std::vector<Message> messages;
+    std::vector<MessageMetadata> messages;
     for (const Reply& entry : entries) {
       const std::string_view id = entry.items.at(0).text;
       objects.push_back(object_of(entry.items.at(1).items));
-      Message& message = messages.emplace_back();
+      MessageMetadata& message = messages.emplace_back();
       message.key = id;
       message.offset = static_cast<int64_t>(passed_++);
       if (int64_t millis = 0;
@@ -219,7 +219,7 @@ class RedisSource final : public Source {
   // Errors from parsing a row name its stream entry as KEY:OFFSET, but Redis can look up an entry
   // only by its ID. If `text` begins with such a reference, this replaces the offset with the ID.
   static std::string with_id(std::string text, const std::string& key,
-                             const std::vector<Message>& messages) {
+                             const std::vector<MessageMetadata>& messages) {
     const size_t begin = key.size() + 1;
     const size_t size = text.find(':', begin) - begin;
     uint64_t offset = 0;
@@ -253,11 +253,11 @@ class RedisSource final : public Source {
 
   Client& client_;
   kernel::Engine& engine_;
-  const kernel::Table table_;
+  const kernel::ConnectorTable table_;
   const std::string key_;
   std::vector<std::string> names_;  // the names of the columns that are read
   std::vector<std::string> types_;
-  std::unique_ptr<Decoder> decoder_;
+  std::unique_ptr<RowDecoder> decoder_;
   std::vector<SkippedLine> skipped_entries_;
   std::string last_id_ = "0-0";
   uint64_t created_ = 0;                    // identifies the stream; 0 until it exists
@@ -274,8 +274,8 @@ class RedisSource final : public Source {
 }  // namespace
 
 Result<std::unique_ptr<Source>> open_redis_source(Client& client, kernel::Engine& engine,
-                                                  const kernel::Table& table) {
-  auto source = std::make_unique<RedisSource>(client, engine, table);
+                                                  const kernel::ConnectorTable& table) {
+  auto source = std::make_unique<RedisStreamSource>(client, engine, table);
   RETURN_IF_ERROR(source->open());
   return std::unique_ptr<Source>(std::move(source));
 }

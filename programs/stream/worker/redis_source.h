@@ -15,8 +15,7 @@
 namespace quorate::stream {
 
 // The client must outlive the source.
-[[nodiscard]] Result<std::unique_ptr<Source>> open_redis_source(Client& client,
-                                                                kernel::Engine& engine,
-                                                                const kernel::Table& table);
+[[nodiscard]] Result<std::unique_ptr<Source>> open_redis_source(
+    Client& client, kernel::Engine& engine, const kernel::ConnectorTable& table);
 
 }  // namespace quorate::stream

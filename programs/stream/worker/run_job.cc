@@ -20,7 +20,7 @@
 #include "programs/stream/job.h"
 #include "programs/stream/worker/assignment.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
-#include "programs/stream/worker/cluster_tables.h"
+#include "programs/stream/worker/cluster_table_connector.h"
 #include "programs/stream/worker/flink_job.h"
 
 namespace quorate::stream {
@@ -68,7 +68,7 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   if (!assignment.runner.empty()) {
     return follow_in_flink(client, assignment);
   }
-  ClusterTables tables(client, assignment);
+  ClusterTableConnector tables(client, assignment);
   // Operator state may use half of the job's memory limit. The rest is for memory that the engine
   // does not count: checkpoints, buffers and Python functions.
   const ResourceLimits resources{.python = assignment.worker.python,
@@ -124,8 +124,9 @@ int run_assigned_job() {
   if (status.code() == Code::kLeaseLost) {
     return 0;  // another worker has the job, or it was cancelled
   }
-  const Status told = end_assignment(**client, *assignment, outcome_of(status), status.message());
-  if (told.ok() || told.code() == Code::kLeaseLost) {
+  const Status report_status =
+      end_assignment(**client, *assignment, outcome_of(status), status.message());
+  if (report_status.ok() || report_status.code() == Code::kLeaseLost) {
     return 0;
   }
   return 1;
@@ -160,7 +161,7 @@ Status export_job(const WorkerOptions& cluster, const ExportOptions& options) {
     return Status(Code::kUnavailable,
                   "cannot write " + path + ": " + (error ? error.message() : std::strerror(errno)));
   }
-  ClusterTables tables(**client, cluster);
+  ClusterTableConnector tables(**client, cluster);
   const auto job = Job::make({{options.job, script}}, Job::OutputMode::kNowhere, &tables);
   RETURN_IF_ERROR(job);
   return (*job)->export_state(*checkpoint, options.directory);

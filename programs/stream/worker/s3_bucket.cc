@@ -57,8 +57,9 @@ std::string encoded(std::string_view text, bool keep_slash) {
   return result;
 }
 
-std::map<std::string, std::string> signed_headers(const Request& request,
-                                                  const Credentials& credentials, std::time_t now) {
+std::map<std::string, std::string> signed_headers(const S3Request& request,
+                                                  const S3Credentials& credentials,
+                                                  std::time_t now) {
   std::tm utc = {};
   ::gmtime_r(&now, &utc);
   char text[32] = {};
@@ -163,9 +164,9 @@ S3Bucket::S3Bucket()
              .try_timeout = kTimeout,
              .tls = !endpoint().starts_with("http://")}) {}
 
-client::Call S3Bucket::call(const std::string& method, const std::string& path,
-                            const std::string& query, std::string body) const {
-  client::Call call{
+client::HttpRequest S3Bucket::call(const std::string& method, const std::string& path,
+                                   const std::string& query, std::string body) const {
+  client::HttpRequest call{
       .method = method, .target = query.empty() ? path : path + "?" + query, .idempotent = true};
   for (const auto& [name, value] :
        signed_headers({method, host_, path, query, body}, credentials_, std::time(nullptr))) {

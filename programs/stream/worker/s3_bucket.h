@@ -19,13 +19,13 @@ namespace quorate::stream::s3 {
 // Requests are signed with AWS Signature Version 4: an HMAC over the request, with a key derived
 // from the secret, the date, the region and the service.
 
-struct Credentials {
+struct S3Credentials {
   std::string key_id;
   std::string secret;
   std::string region;
 };
 
-struct Request {
+struct S3Request {
   std::string_view method;
   std::string_view host;   // the value of the Host header
   std::string_view path;   // percent-encoded
@@ -34,8 +34,8 @@ struct Request {
 };
 
 // Returns the headers that authenticate a request. The caller adds the Host header.
-[[nodiscard]] std::map<std::string, std::string> signed_headers(const Request& request,
-                                                                const Credentials& credentials,
+[[nodiscard]] std::map<std::string, std::string> signed_headers(const S3Request& request,
+                                                                const S3Credentials& credentials,
                                                                 std::time_t now);
 // Percent-encodes all bytes except letters, digits and "-_.~". With `keep_slash`, "/" is not
 // encoded either.
@@ -55,10 +55,10 @@ class S3Bucket {
   [[nodiscard]] Result<std::vector<std::string>> list(const std::string& url);
 
  private:
-  [[nodiscard]] client::Call call(const std::string& method, const std::string& path,
-                                  const std::string& query, std::string body) const;
+  [[nodiscard]] client::HttpRequest call(const std::string& method, const std::string& path,
+                                         const std::string& query, std::string body) const;
 
-  Credentials credentials_;
+  S3Credentials credentials_;
   std::string host_;
   client::HttpClient http_;
 };

@@ -55,7 +55,7 @@ std::string after_space(const std::string& text) { return text.substr(text.find(
 
 // Returns a string that identifies where a table's data is stored, such as "kafka/TOPIC". For
 // strings, hashes and sorted sets, it is "keys/KEY/TABLE" or "keys/PREFIX*/TABLE".
-std::string destination_of(const kernel::Table& table) {
+std::string destination_of(const kernel::ConnectorTable& table) {
   if (has_named_rows(table)) {
     const KeyRange keys = key_range_of(table);
     return "keys/" + percent_encode(keys.prefix) + (keys.is_one_key ? "/" : "*/") +
@@ -81,12 +81,12 @@ bool includes_keys(const std::string& wide, const std::string& narrow) {
 // Returns the table's name and a checksum of its destination, key and columns. A query that emits
 // updates writes only the rows that change, and relies on its earlier rows still being in the
 // table. It can therefore resume from a checkpoint only if the returned string is unchanged.
-std::string subject_of_updates(const kernel::Table& table) {
+std::string subject_of_updates(const kernel::ConnectorTable& table) {
   std::string layout = destination_of(table) + "\n" + key_expression(table);
   for (const char* name : {"connector", "keyspace", "score", "value"}) {
     layout += "\n" + option(table, name);
   }
-  for (const kernel::Column& column : table.columns) {
+  for (const kernel::ColumnSpec& column : table.columns) {
     layout += "\n" + column.name;
   }
   return percent_encode(table.name) + " " + std::to_string(crc32c(layout));
@@ -144,7 +144,7 @@ Status mark_error(const std::string& table, const Status& status) {
 
 }  // namespace
 
-KeyRange key_range_of(const kernel::Table& table) {
+KeyRange key_range_of(const kernel::ConnectorTable& table) {
   const std::string key = option(table, "key");
   if (key.empty()) {
     if (option(table, "connector") == "sorted_set") {
@@ -180,7 +180,7 @@ TableVersionGuard::TableVersionGuard(ClientOf client_of, const Assignment* assig
 
 Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
                                std::string_view saved) {
-  std::map<std::string, const kernel::Table*> tables;
+  std::map<std::string, const kernel::ConnectorTable*> tables;
   for (const kernel::Statement& statement : statements) {
     if (statement.kind == kernel::Statement::Kind::kTable) {
       tables[statement.table.name] = &statement.table;
@@ -191,7 +191,7 @@ Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
     if (tables.contains(statement.target)) {
       add_sink(*tables.at(statement.target), statement.plan.is_updating());
     }
-    for (const kernel::Node& node : statement.plan.nodes) {
+    for (const kernel::PlanNode& node : statement.plan.nodes) {
       if (!job_.empty() && tables.contains(node.table) &&
           option(*tables.at(node.table), "connector") == "queue") {
         const std::string subject = "read/" + destination_of(*tables.at(node.table));
@@ -209,7 +209,7 @@ Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
 //   - Other sinks need no mark, because a replay does no harm: a replayed row overwrites its own
 //     key, and a single output file is first truncated to its size at the checkpoint.
 // Flink does not truncate files, so a job that runs on Flink treats every file as appended to.
-void TableVersionGuard::add_sink(const kernel::Table& table, bool is_updating) {
+void TableVersionGuard::add_sink(const kernel::ConnectorTable& table, bool is_updating) {
   const std::string destination = destination_of(table);
   const std::string subject = is_updating ? subject_of_updates(table) : destination;
   const bool is_in_flink = assignment_ != nullptr && !assignment_->runner.empty();
@@ -230,7 +230,7 @@ void TableVersionGuard::add_sink(const kernel::Table& table, bool is_updating) {
   }
 }
 
-TableVersionGuard::VersionMark& TableVersionGuard::add(const kernel::Table& table,
+TableVersionGuard::VersionMark& TableVersionGuard::add(const kernel::ConnectorTable& table,
                                                        const std::string& field,
                                                        const std::string& subject) {
   const VersionMark added{.keyspace = option(table, "keyspace"),

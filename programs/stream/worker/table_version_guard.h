@@ -37,7 +37,7 @@ struct KeyRange {
 // Derives the key prefix from the string literal at the start of the table's key expression, as in
 // 'user:' || id. Without such a literal, the range covers all keys. REQUIRES:
 // has_named_rows(table).
-[[nodiscard]] KeyRange key_range_of(const kernel::Table& table);
+[[nodiscard]] KeyRange key_range_of(const kernel::ConnectorTable& table);
 
 class TableVersionGuard {
  public:
@@ -79,8 +79,8 @@ class TableVersionGuard {
   // empty string stands for a field that does not exist.
   using Changes = std::map<std::string, std::map<std::string, std::pair<std::string, std::string>>>;
 
-  void add_sink(const kernel::Table& table, bool is_updating);
-  VersionMark& add(const kernel::Table& table, const std::string& field,
+  void add_sink(const kernel::ConnectorTable& table, bool is_updating);
+  VersionMark& add(const kernel::ConnectorTable& table, const std::string& field,
                    const std::string& subject);
   [[nodiscard]] Status restore(std::string_view saved);
   [[nodiscard]] Status claim();

@@ -67,7 +67,7 @@ class CheckpointCleaner {
   Client& client_;
   const WorkerOptions& worker_;
   const std::string folder_;  // the pool's folder in the store
-  CheckpointStore store_;
+  CheckpointFileStore store_;
   Jobs known_;  // jobs that were seen in the cluster and may have files
 };
 

@@ -52,7 +52,7 @@ std::string credentials_of(const Options& options) {
 }
 
 // Returns the bytes of the HTTP request: its header and its body.
-std::string make_request(const Call& call, const std::string& node,
+std::string make_request(const HttpRequest& call, const std::string& node,
                          const std::string& credentials) {
   http::request<http::string_body> request;
   request.method_string(call.method);
@@ -75,8 +75,8 @@ std::string make_request(const Call& call, const std::string& node,
   return bytes + "\r\n" + request.body();
 }
 
-Answer take_answer(http::response<http::string_body> response, const std::string& node) {
-  Answer answer;
+HttpResponse take_answer(http::response<http::string_body> response, const std::string& node) {
+  HttpResponse answer;
   answer.status = response.result_int();
   for (const auto& field : response) {
     answer.headers.emplace_back(std::string(field.name_string()), std::string(field.value()));
@@ -100,13 +100,13 @@ bool refuses_certificate(const Error& error) {
 
 // How often a blocking call checks whether it should be cancelled.
 constexpr std::chrono::milliseconds kCancelCheckInterval(100);
-// The connect timeout of a call that may block for long (Call::waits).
+// The connect timeout of a call that may block for long (HttpRequest::waits).
 constexpr std::chrono::seconds kConnectTimeout(5);
 
 // The completion handler that stores the result of an asynchronous operation. All operations share
 // this one type, because every additional handler type would instantiate the Asio and Beast
 // templates again.
-struct Done {
+struct StoreResultHandler {
   template <class... More>
   void operator()(const Error& error, More&&...) const {
     *result = error;
@@ -126,9 +126,9 @@ class SocketConnection : public Connection {
 
   [[nodiscard]] bool usable() const override { return connected_; }
 
-  [[nodiscard]] SendAttempt attempt(const Call& call, Duration timeout,
+  [[nodiscard]] SendOutcome attempt(const HttpRequest& call, Duration timeout,
                                     const OnChunk* piece) override {
-    SendAttempt attempt;
+    SendOutcome attempt;
     timeout_ = timeout;
     const auto deadline =
         std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
@@ -161,7 +161,7 @@ class SocketConnection : public Connection {
   template <class Start>
   Error wait(Start start) {
     Error result = asio::error::would_block;
-    start(Done{&result});
+    start(StoreResultHandler{&result});
     loop_.restart();
     loop_.run();
     return result;
@@ -171,7 +171,7 @@ class SocketConnection : public Connection {
   template <class Start>
   Error wait_while_wanted(Start start) {
     Error result = asio::error::would_block;
-    start(Done{&result});
+    start(StoreResultHandler{&result});
     loop_.restart();
     while (loop_.run_for(kCancelCheckInterval), result == asio::error::would_block) {
       if (!keep_waiting_()) {
@@ -210,7 +210,7 @@ class SocketConnection : public Connection {
     }
     auto& lowest = beast::get_lowest_layer(stream_);
     lowest.expires_at(deadline);
-    error = wait([&](Done done) { lowest.async_connect(found, done); });
+    error = wait([&](StoreResultHandler done) { lowest.async_connect(found, done); });
     if (error) {
       return error;
     }
@@ -218,11 +218,12 @@ class SocketConnection : public Connection {
     return handshake();
   }
 
-  void exchange(const Call& call, SendAttempt& attempt, const OnChunk* piece) {
+  void exchange(const HttpRequest& call, SendOutcome& attempt, const OnChunk* piece) {
     const std::string request = make_request(call, node_, credentials_);
     // Once the first byte is sent, the node may have acted on the request.
     attempt.reached = SendProgress::kSent;
-    Error error = wait([&](Done done) { asio::async_write(stream_, asio::buffer(request), done); });
+    Error error = wait(
+        [&](StoreResultHandler done) { asio::async_write(stream_, asio::buffer(request), done); });
     Parser parser;
     parser.body_limit(limits::kRequestBytesMax * 4);
     parser.skip(call.method == "HEAD");
@@ -262,7 +263,7 @@ class SocketConnection : public Connection {
     return buffer_.size() > 0 && *static_cast<const char*>(buffer_.data().data()) == '-';
   }
 
-  void read_some(Parser& parser, Done done) {
+  void read_some(Parser& parser, StoreResultHandler done) {
     // Beast sizes each read by the buffer's free capacity, which may mean only 512 bytes. A larger
     // buffer needs fewer reads.
     constexpr size_t kReadBytes = 64 * 1024;
@@ -270,8 +271,8 @@ class SocketConnection : public Connection {
     http::async_read_some(stream_, buffer_, parser, done);
   }
 
-  Error read_all(Parser& parser, const Call& call) {
-    const auto read = [&](Done done) { read_some(parser, done); };
+  Error read_all(Parser& parser, const HttpRequest& call) {
+    const auto read = [&](StoreResultHandler done) { read_some(parser, done); };
     Error error;
     while (!error && !parser.is_done()) {
       if (call.waits && keep_waiting_) {
@@ -287,7 +288,7 @@ class SocketConnection : public Connection {
     parser.body_limit(boost::none);
     while (!parser.is_done()) {
       beast::get_lowest_layer(stream_).expires_after(std::chrono::nanoseconds(timeout_.nanos()));
-      const Error error = wait([&](Done done) { read_some(parser, done); });
+      const Error error = wait([&](StoreResultHandler done) { read_some(parser, done); });
       std::string& body = parser.get().body();
       const bool is_good = parser.is_header_done() && parser.get().result_int() < 400;
       if (is_good && !body.empty() && !piece(std::exchange(body, {}))) {
@@ -308,9 +309,10 @@ class SocketConnection : public Connection {
 
 using Plain = SocketConnection<beast::tcp_stream>;
 
-class Tls final : public SocketConnection<asio::ssl::stream<beast::tcp_stream>> {
+class TlsConnection final : public SocketConnection<asio::ssl::stream<beast::tcp_stream>> {
  public:
-  Tls(const std::string& node, std::string credentials, std::shared_ptr<asio::ssl::context> context)
+  TlsConnection(const std::string& node, std::string credentials,
+                std::shared_ptr<asio::ssl::context> context)
       : SocketConnection(node, std::move(credentials), *context), context_(std::move(context)) {}
 
  private:
@@ -318,8 +320,9 @@ class Tls final : public SocketConnection<asio::ssl::stream<beast::tcp_stream>> 
     if (!expect_host(stream_.native_handle(), host_of(node_))) {
       return asio::error::invalid_argument;
     }
-    return wait(
-        [this](Done done) { stream_.async_handshake(asio::ssl::stream_base::client, done); });
+    return wait([this](StoreResultHandler done) {
+      stream_.async_handshake(asio::ssl::stream_base::client, done);
+    });
   }
 
   [[nodiscard]] std::string verdict() override { return verdict_on(stream_.native_handle()); }
@@ -330,8 +333,8 @@ class Tls final : public SocketConnection<asio::ssl::stream<beast::tcp_stream>> 
 class FailedConnection final : public Connection {
  public:
   explicit FailedConnection(std::string problem) : problem_(std::move(problem)) {}
-  [[nodiscard]] SendAttempt attempt(const Call&, Duration, const OnChunk*) override {
-    SendAttempt attempt;
+  [[nodiscard]] SendOutcome attempt(const HttpRequest&, Duration, const OnChunk*) override {
+    SendOutcome attempt;
     attempt.problem = problem_;
     return attempt;
   }
@@ -351,7 +354,7 @@ std::unique_ptr<Connection> make_connection(const Options& options, const std::s
   if (!context.ok()) {
     return std::make_unique<FailedConnection>(context.status().message());
   }
-  return std::make_unique<Tls>(node, credentials_of(options), *context);
+  return std::make_unique<TlsConnection>(node, credentials_of(options), *context);
 }
 
 }  // namespace quorate::client

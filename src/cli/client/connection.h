@@ -14,17 +14,17 @@ namespace quorate::client {
 // How far an attempt to send a request got. This decides whether the request may be repeated.
 enum class SendProgress : uint8_t { kNothing, kConnected, kSent, kAnswered };
 
-struct SendAttempt {
+struct SendOutcome {
   SendProgress reached = SendProgress::kNothing;
   std::string problem;  // empty if answered
   // An error code if every request to this address would fail, for example because of a wrong
   // certificate. Otherwise kOk.
   Code refusal = Code::kOk;
-  // True if a blocking call (Call::waits) timed out or was aborted, for example because the node
-  // did not respond to the health checks that the client sends while it waits. The client then does
-  // not reconnect to resend the call to that node.
+  // True if a blocking call (HttpRequest::waits) timed out or was aborted, for example because the
+  // node did not respond to the health checks that the client sends while it waits. The client then
+  // does not reconnect to resend the call to that node.
   bool wait_aborted = false;
-  Answer answer;
+  HttpResponse answer;
 };
 
 class Connection {
@@ -32,10 +32,10 @@ class Connection {
   virtual ~Connection() = default;
   // Sends the request once and reads the response. If `piece` is given, it receives the body of a
   // successful response as it arrives, and the timeout applies to each read.
-  [[nodiscard]] virtual SendAttempt attempt(const Call& call, Duration timeout,
+  [[nodiscard]] virtual SendOutcome attempt(const HttpRequest& call, Duration timeout,
                                             const OnChunk* piece = nullptr) = 0;
-  // Sets a callback that runs periodically during a blocking call (Call::waits). If the callback
-  // returns false, the attempt is aborted.
+  // Sets a callback that runs periodically during a blocking call (HttpRequest::waits). If the
+  // callback returns false, the attempt is aborted.
   void set_keep_waiting(std::function<bool()> keep_waiting) {
     keep_waiting_ = std::move(keep_waiting);
   }

@@ -22,7 +22,7 @@ namespace json = boost::json;
 constexpr Duration kPauseFirst = Duration::millis(20);
 constexpr Duration kPauseMax = Duration::millis(500);
 // Between attempts, the client sleeps in slices of this length, and checks for cancellation
-// (Call::is_over) after each.
+// (HttpRequest::is_over) after each.
 constexpr Duration kPausePiece = Duration::millis(50);
 // During a blocking call, the client checks at this interval that the node is still alive.
 constexpr Duration kBetweenProbes = Duration::seconds(2);
@@ -52,7 +52,7 @@ bool same_name(std::string_view a, std::string_view b) {
 
 // Converts an error response to a Status. If the body has no error object, for example because a
 // proxy sent it, the HTTP status decides the code.
-Status status_of(const Answer& answer) {
+Status status_of(const HttpResponse& answer) {
   boost::system::error_code error;
   const json::value body = json::parse(answer.body, error);
   const json::value* found = error ? nullptr : body.find_pointer("/error", error);
@@ -61,7 +61,7 @@ Status status_of(const Answer& answer) {
     const json::value* name = fields.if_contains("code");
     const json::value* message = fields.if_contains("message");
     const json::value* reason = fields.if_contains("reason");
-    for (const CodeRow& row : code_table()) {
+    for (const StatusCodeInfo& row : code_table()) {
       if (name != nullptr && name->is_string() && row.code != Code::kOk &&
           std::string_view(name->get_string()) == row.name) {
         return Status(row.code,
@@ -81,17 +81,17 @@ Status status_of(const Answer& answer) {
   return Status(answer.status >= 500 ? Code::kUnavailable : Code::kInvalidArgument, text);
 }
 
-bool changes_nothing(const Call& call) {
+bool changes_nothing(const HttpRequest& call) {
   return call.reads || call.method == "GET" || call.method == "HEAD";
 }
 
-bool has_timeout_header(const Call& call) {
+bool has_timeout_header(const HttpRequest& call) {
   return call.waits || call.target.find("timeout=") != std::string::npos ||
          std::any_of(call.headers.begin(), call.headers.end(),
                      [](const auto& header) { return same_name(header.first, kTimeoutHeader); });
 }
 
-void set_header(std::string_view name, std::string value, Call& call) {
+void set_header(std::string_view name, std::string value, HttpRequest& call) {
   const auto at = std::find_if(call.headers.begin(), call.headers.end(),
                                [name](const auto& header) { return header.first == name; });
   if (at == call.headers.end()) {
@@ -103,7 +103,7 @@ void set_header(std::string_view name, std::string value, Call& call) {
 
 // Sets the server-side timeout slightly below the client's timeout for this attempt (`of_try`). The
 // node's error, which explains the failure, then arrives before the client gives up.
-void set_timeout_header(Duration of_try, Call& call) {
+void set_timeout_header(Duration of_try, HttpRequest& call) {
   const Duration timeout = of_try - std::min(of_try / 5, Duration::millis(500));
   set_header(kTimeoutHeader, std::to_string(std::max<int64_t>(timeout.millis(), 1)) + "ms", call);
 }
@@ -111,12 +111,12 @@ void set_timeout_header(Duration of_try, Call& call) {
 // Sets the header with the time since the idempotency key was first used. If the cluster no longer
 // remembers keys of that age, it rejects the retry instead of possibly executing it twice. `age` is
 // the key's age at the time `first`, when this call began.
-void set_age(Duration age, LeaseClock::time_point first, Call& call) {
+void set_age(Duration age, LeaseClock::time_point first, HttpRequest& call) {
   const Duration since = Duration::nanos((LeaseClock::now() - first).count());
   set_header("Idempotency-Age", std::to_string((age + since).millis()), call);
 }
 
-bool is_over(const Call& call) { return call.is_over && call.is_over(); }
+bool is_over(const HttpRequest& call) { return call.is_over && call.is_over(); }
 
 // Returns the error to report after the last attempt has failed with `last`. The code becomes
 // kUnknownOutcome if an earlier attempt may have taken effect (`maybe_done`). A non-retryable error
@@ -129,7 +129,7 @@ Status unknown_if(bool maybe_done, const Status& last) {
   return last;
 }
 
-Status failure_of(const SendAttempt& attempt, const std::string& node) {
+Status failure_of(const SendOutcome& attempt, const std::string& node) {
   if (attempt.refusal != Code::kOk) {
     return Status(attempt.refusal, node + ": " + attempt.problem);
   }
@@ -139,7 +139,7 @@ Status failure_of(const SendAttempt& attempt, const std::string& node) {
 
 }  // namespace
 
-std::optional<std::string_view> Answer::header(std::string_view name) const {
+std::optional<std::string_view> HttpResponse::header(std::string_view name) const {
   for (const auto& [header_name, value] : headers) {
     if (same_name(header_name, name)) {
       return value;
@@ -151,7 +151,7 @@ std::optional<std::string_view> Answer::header(std::string_view name) const {
 struct HttpClient::State {
   explicit State(Options given) : options(std::move(given)), prng(random_bits()) {}
 
-  SendAttempt attempt(const Call& call, Duration timeout) {
+  SendOutcome attempt(const HttpRequest& call, Duration timeout) {
     if (!connection || node != connected_to) {
       connection = make_connection(options, node);
       connected_to = node;
@@ -160,7 +160,7 @@ struct HttpClient::State {
     const auto keep_waiting = [this, &call] { return !is_over(call) && should_keep_waiting(); };
     connection->set_keep_waiting(keep_waiting);
     const bool reused = connection->usable();
-    SendAttempt attempt = connection->attempt(call, timeout);
+    SendOutcome attempt = connection->attempt(call, timeout);
     // If a reused connection fails, the server has probably closed it while it was idle. An
     // idempotent request is then repeated at once on a new connection. Other requests are not
     // repeated, because they might be executed twice.
@@ -187,14 +187,14 @@ struct HttpClient::State {
     return attempt;
   }
 
-  ClusterIdentity& identity() {
+  ClusterIdPin& identity() {
     if (options.others == nullptr) {
       return own_identity;
     }
     return options.others->identity;
   }
-  void name_cluster(Call& call) { set_header(kIdentityHeader, identity().wanted(), call); }
-  void learn_identity(const SendAttempt& attempt) {
+  void name_cluster(HttpRequest& call) { set_header(kIdentityHeader, identity().wanted(), call); }
+  void learn_identity(const SendOutcome& attempt) {
     identity().learn(options, node, attempt.answer.header(kIdentityHeader).value_or(""));
   }
 
@@ -232,7 +232,7 @@ struct HttpClient::State {
     }
   }
 
-  void go_elsewhere(const Answer* answer) {
+  void go_elsewhere(const HttpResponse* answer) {
     if (node == options.nodes[position]) {
       silent_nodes = answer == nullptr ? silent_nodes + 1 : 0;
     }
@@ -255,7 +255,7 @@ struct HttpClient::State {
   // there is time for another attempt. If all attempts of a write were rejected (`was_refused`),
   // the client stops retrying a little before the deadline. An attempt with so little time could
   // time out, which would turn a definite failure into an unknown outcome.
-  [[nodiscard]] bool pause(const Call& call, Instant deadline, bool was_refused) {
+  [[nodiscard]] bool pause(const HttpRequest& call, Instant deadline, bool was_refused) {
     if (was_refused && !changes_nothing(call)) {
       deadline = deadline - std::min(options.timeout / 5, kPauseMax);
     }
@@ -271,7 +271,7 @@ struct HttpClient::State {
 
   const Options options;
   Prng prng;
-  ClusterIdentity own_identity;
+  ClusterIdPin own_identity;
   size_t position = 0;      // in options.nodes
   size_t silent_nodes = 0;  // consecutive nodes of options.nodes that did not respond
   std::string node;
@@ -294,7 +294,7 @@ HttpClient::~HttpClient() = default;
 
 bool HttpClient::is_wait_cut() const { return state_->is_wait_cut; }
 
-Result<Answer> HttpClient::call(const Call& call) {
+Result<HttpResponse> HttpClient::call(const HttpRequest& call) {
   if (state_->options.nodes.empty()) {
     return Status(Code::kInvalidArgument, "no node is given");
   }
@@ -302,7 +302,7 @@ Result<Answer> HttpClient::call(const Call& call) {
   state_->next_pause = kPauseFirst;
   Status last;
   const Instant begun = now();
-  Call sent = call;           // the call with the headers of this attempt
+  HttpRequest sent = call;    // the call with the headers of this attempt
   bool maybe_done = false;    // an attempt of this write may have taken effect
   bool is_from_node = false;  // `last` came from a node, not from the connection
   bool was_heard = false;     // a node has responded to an earlier attempt
@@ -320,7 +320,7 @@ Result<Answer> HttpClient::call(const Call& call) {
       set_timeout_header(timeout, sent);
     }
     state_->name_cluster(sent);
-    SendAttempt attempt = state_->attempt(sent, timeout);
+    SendOutcome attempt = state_->attempt(sent, timeout);
     bool repeat = call.idempotent || attempt.reached < SendProgress::kSent;
     if (attempt.reached == SendProgress::kAnswered) {
       attempt.answer.tries = tries;
@@ -364,7 +364,7 @@ Result<Answer> HttpClient::call(const Call& call) {
   }
 }
 
-Status HttpClient::stream(const Call& call, Duration silence, const OnChunk& piece) {
+Status HttpClient::stream(const HttpRequest& call, Duration silence, const OnChunk& piece) {
   Status last(Code::kInvalidArgument, "no node is given");
   for (size_t tries = 0; tries < state_->options.nodes.size(); ++tries) {
     bool is_enough = false;
@@ -379,9 +379,9 @@ Status HttpClient::stream(const Call& call, Duration silence, const OnChunk& pie
     };
     const std::string asked = state_->node;
     const std::unique_ptr<Connection> connection = make_connection(state_->options, asked);
-    Call sent = call;
+    HttpRequest sent = call;
     state_->name_cluster(sent);
-    const SendAttempt attempt = connection->attempt(sent, silence, &pass);
+    const SendOutcome attempt = connection->attempt(sent, silence, &pass);
     state_->learn_identity(attempt);
     if (is_enough) {
       return Status::success();

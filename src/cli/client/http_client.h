@@ -59,7 +59,7 @@ struct Options {
   std::function<void(const Status& last, Duration since)> on_retry = {};
 };
 
-struct Call {
+struct HttpRequest {
   std::string method = "GET";
   std::string target = "/";
   std::string body = {};
@@ -79,7 +79,7 @@ struct Call {
   std::function<bool()> is_over = {};
 };
 
-struct Answer {
+struct HttpResponse {
   int status = 0;
   std::vector<std::pair<std::string, std::string>> headers;
   std::string body;
@@ -101,7 +101,7 @@ class HttpClient {
 
   // Returns the response if its status is 2xx or 3xx. For any other status, fails with the error
   // that the server sent. If there is no response, fails with a connection error.
-  [[nodiscard]] Result<Answer> call(const Call& call);
+  [[nodiscard]] Result<HttpResponse> call(const HttpRequest& call);
   // True if the last call was waiting for a lock, and was cancelled only because the connection
   // broke or the node stopped. Nobody cancelled it on purpose, so the caller may request the lock
   // again.
@@ -109,7 +109,7 @@ class HttpClient {
   // Reads a streaming response from the first node that responds. Succeeds if the server or the
   // caller ends the stream. It is not retried, because only the caller knows where to resume. The
   // connection counts as lost if nothing arrives for `silence`.
-  [[nodiscard]] Status stream(const Call& call, Duration silence, const OnChunk& piece);
+  [[nodiscard]] Status stream(const HttpRequest& call, Duration silence, const OnChunk& piece);
 
  private:
   struct State;

@@ -16,7 +16,7 @@ namespace quorate::client {
 namespace {
 
 // Accepts one connection, and responds to its request with "503 Service Unavailable".
-void refuse_one_request(const testing::Listener& listener) {
+void refuse_one_request(const testing::LoopbackListener& listener) {
   const int connection = accept(listener.socket, nullptr, nullptr);
   std::string head;
   char byte = 0;
@@ -31,7 +31,7 @@ void refuse_one_request(const testing::Listener& listener) {
 
 // The node does not respond to a second attempt, so a retry would make the outcome unknown.
 TEST(http_client, a_refused_write_is_not_retried_just_before_its_deadline) {
-  const testing::Listener listener;
+  const testing::LoopbackListener listener;
   std::thread node([&listener] { refuse_one_request(listener); });
   Options options;
   options.nodes = {listener.address};
@@ -41,7 +41,7 @@ TEST(http_client, a_refused_write_is_not_retried_just_before_its_deadline) {
     std::this_thread::sleep_for(std::chrono::nanoseconds((Duration::seconds(2) - since).nanos()));
   };
   HttpClient client(options);
-  const Result<Answer> answer = client.call({.method = "PUT", .target = "/v1/kv/a"});
+  const Result<HttpResponse> answer = client.call({.method = "PUT", .target = "/v1/kv/a"});
   shutdown(listener.socket, SHUT_RDWR);
   node.join();
   EXPECT_EQ(answer.status().code(), Code::kUnavailable) << answer.status().to_string();

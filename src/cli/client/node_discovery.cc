@@ -22,7 +22,7 @@ struct ClusterNodes {
 };
 
 ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
-  const SendAttempt attempt =
+  const SendOutcome attempt =
       make_connection(options, node)
           ->attempt({.target = "/cluster/status"}, std::min(kStatusTimeout, options.try_timeout));
   boost::system::error_code error;
@@ -45,21 +45,21 @@ ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
 
 }  // namespace
 
-std::string ClusterIdentity::wanted() {
+std::string ClusterIdPin::wanted() {
   const std::lock_guard lock(mutex_);
   return cluster_.empty() ? "any" : cluster_;
 }
 
-void ClusterIdentity::learn(const Options& options, const std::string& node,
-                            std::string_view cluster) {
+void ClusterIdPin::learn(const Options& options, const std::string& node,
+                         std::string_view cluster) {
   if (cluster.empty() ||
       std::find(options.nodes.begin(), options.nodes.end(), node) == options.nodes.end()) {
     return;
   }
   const std::lock_guard lock(mutex_);
-  said_[node] = cluster;
+  seen_identities_[node] = cluster;
   const auto agree = static_cast<size_t>(
-      std::count_if(said_.begin(), said_.end(),
+      std::count_if(seen_identities_.begin(), seen_identities_.end(),
                     [cluster](const auto& response) { return response.second == cluster; }));
   if (cluster_.empty() || 2 * agree > options.nodes.size()) {
     cluster_ = cluster;

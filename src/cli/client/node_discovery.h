@@ -20,7 +20,7 @@ namespace quorate::client {
 // of any other cluster reject the requests from then on. If most of the configured addresses lead
 // to the same other cluster, the program assumes that its cluster was replaced, as after a restore,
 // and pins the new identity.
-class ClusterIdentity {
+class ClusterIdPin {
  public:
   // Returns the value of the header Quorate-Cluster, which makes nodes of other clusters reject a
   // request: the id of the expected cluster, or "any" if that is not known yet.
@@ -31,12 +31,13 @@ class ClusterIdentity {
  private:
   std::mutex mutex_;
   std::string cluster_;
-  std::map<std::string, std::string> said_;  // the last identity seen at each configured address
+  std::map<std::string, std::string>
+      seen_identities_;  // the last identity seen at each configured address
 };
 
 class NodeDiscovery {
  public:
-  ClusterIdentity identity;
+  ClusterIdPin identity;
 
   // Asks `node`, which has just responded, for the addresses of all nodes, as a fallback in case
   // the configured nodes fail. This happens at most once a minute. No request is sent in the first

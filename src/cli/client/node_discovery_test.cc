@@ -64,7 +64,7 @@ class FakeNode {
     (void)send(connection, response.data(), response.size(), MSG_NOSIGNAL);
   }
 
-  const testing::Listener listener_;
+  const testing::LoopbackListener listener_;
   std::thread thread_;
   mutable std::mutex mutex_;
   std::string heads_;

@@ -37,7 +37,7 @@ using Kind = RequestValue::Kind;
 // list gets one item, which holds the defaults for all of its items.
 class RequestValueSink final : public verb::FieldSink {
  public:
-  static RequestValue collect(const verb::Printable& fields, bool is_example) {
+  static RequestValue collect(const verb::AnyAnswerRef& fields, bool is_example) {
     RequestValueSink sink(is_example);
     fields.print(sink);
     return std::move(sink.root_);
@@ -61,7 +61,8 @@ class RequestValueSink final : public verb::FieldSink {
   }
   void end_list() override { open_.pop_back(); }
   // Only a struct that is an item of a list (it has no name) becomes a nested object. The fields of
-  // other structs are added to the outer object, which is where the server's FieldInput reads them.
+  // other structs are added to the outer object, which is where the server's RequestFieldReader
+  // reads them.
   void begin_object(const Field& field) override {
     open_.push_back(field.name.empty() ? &add(field, Kind::kStruct) : open_.back());
   }
@@ -111,7 +112,7 @@ void drop_defaults(RequestValue& given, const RequestValue& defaults) {
 }
 
 RequestValue given_of(const RequestFields& fields, const ExtraFields& more = {}) {
-  static constexpr verb::Rule kInQuery = {.resource = verb::Resource::kScope};
+  static constexpr verb::Rule kInQuery = {.resource = verb::ResourceRole::kScope};
   const RequestValue defaults = RequestValueSink::collect(fields.defaults, true);
   RequestValue given = RequestValueSink::collect(fields.given, false);
   drop_defaults(given, defaults);
@@ -231,8 +232,8 @@ void add_words(const RequestValue& given, std::vector<std::string>& words) {
 
 ExtraFields waiting_for(Duration wait) { return {{"wait", std::to_string(wait.millis()) + "ms"}}; }
 
-Call call_of(const verb::Verb& verb, const RequestFields& fields, Call how,
-             const ExtraFields& more) {
+HttpRequest call_of(const verb::Verb& verb, const RequestFields& fields, HttpRequest how,
+                    const ExtraFields& more) {
   RequestValue given = given_of(fields, more);
   const size_t space = verb.http.find(' ');
   how.method = verb.http.substr(0, space);
@@ -243,7 +244,7 @@ Call call_of(const verb::Verb& verb, const RequestFields& fields, Call how,
   for (RequestValue& field : given.parts) {
     if (const size_t at = place_in(how.target, field.name); at != std::string::npos) {
       how.target.replace(at, how.target.find('}', at) + 1 - at, percent_encode(query_text(field)));
-    } else if (!has_body || field.rule->resource == verb::Resource::kScope) {
+    } else if (!has_body || field.rule->resource == verb::ResourceRole::kScope) {
       query += query.empty() ? '?' : '&';
       query.append(field.name).append("=").append(percent_encode(query_text(field)));
     } else {
@@ -255,7 +256,7 @@ Call call_of(const verb::Verb& verb, const RequestFields& fields, Call how,
   return how;
 }
 
-Call with_key(std::string key) {
+HttpRequest with_key(std::string key) {
   return {.headers = {{"Idempotency-Key", std::move(key)}}, .idempotent = true};
 }
 
@@ -277,7 +278,7 @@ std::vector<std::string> words_of(std::string_view service, const verb::Verb& ve
 
 // ---- responses ----------------------------------------------------------------------------------
 
-Result<std::shared_ptr<ResponseBody>> body_of(Result<Answer> answer) {
+Result<std::shared_ptr<ResponseBody>> body_of(Result<HttpResponse> answer) {
   RETURN_IF_ERROR(answer);
   return parse_body(std::move(answer->body), answer->node);
 }
@@ -295,13 +296,13 @@ Result<std::shared_ptr<ResponseBody>> parse_body(std::string text, const std::st
 
 namespace {
 
-// AnswerInput fills a struct from `part`, a JSON value within a response. A field of the struct is
-// left unchanged if it is missing from the JSON, or has the wrong type there.
-class AnswerInput final : public verb::MutableVisitor {
+// JsonResponseDecoder fills a struct from `part`, a JSON value within a response. A field of the
+// struct is left unchanged if it is missing from the JSON, or has the wrong type there.
+class JsonResponseDecoder final : public verb::MutableVisitor {
  public:
-  AnswerInput(const json::value& part, ResponseBody& body) : part_(part), body_(body) {}
+  JsonResponseDecoder(const json::value& part, ResponseBody& body) : part_(part), body_(body) {}
 
-  void visit(std::string_view name, verb::MutableValue value, const verb::Rule& rule) override;
+  void visit(std::string_view name, verb::MutableValueRef value, const verb::Rule& rule) override;
 
  private:
   using Pairs = std::vector<std::pair<std::string_view, std::string_view>>;
@@ -323,15 +324,16 @@ class AnswerInput final : public verb::MutableVisitor {
 };
 
 template <class T>
-void assign_if_given(const std::optional<T>& given, verb::MutableValue value) {
+void assign_if_given(const std::optional<T>& given, verb::MutableValueRef value) {
   if (given.has_value()) {
     value.as<T>() = *given;
   }
 }
 
-void AnswerInput::visit(std::string_view name, verb::MutableValue value, const verb::Rule& rule) {
+void JsonResponseDecoder::visit(std::string_view name, verb::MutableValueRef value,
+                                const verb::Rule& rule) {
   using verb::ValueKind;
-  const verb::MutableType& type = *value.type;
+  const verb::MutableTypeInfo& type = *value.type;
   switch (type.kind) {
     case ValueKind::kText: return assign_if_given(text(name), value);
     case ValueKind::kDuration: return assign_if_given(duration(name), value);
@@ -343,7 +345,7 @@ void AnswerInput::visit(std::string_view name, verb::MutableValue value, const v
     case ValueKind::kWord: (void)type.parse(text(name).value_or(""), value.address); return;
     case ValueKind::kList:
       for (const json::value& item : items(name)) {
-        AnswerInput(item, body_).visit("", value.add_item(), verb::kAnyValue);
+        JsonResponseDecoder(item, body_).visit("", value.add_item(), verb::kAnyValue);
       }
       return;
     case ValueKind::kPairs:
@@ -353,7 +355,7 @@ void AnswerInput::visit(std::string_view name, verb::MutableValue value, const v
       return;
     case ValueKind::kStruct:
       if (const json::value* const inner = object(name)) {
-        AnswerInput input(*inner, body_);
+        JsonResponseDecoder input(*inner, body_);
         type.fields(value.address, input);
       }
       return;
@@ -361,7 +363,7 @@ void AnswerInput::visit(std::string_view name, verb::MutableValue value, const v
   }
 }
 
-const json::value* AnswerInput::find(std::string_view name) const {
+const json::value* JsonResponseDecoder::find(std::string_view name) const {
   if (name.empty()) {
     return &part_;
   }
@@ -379,14 +381,14 @@ const json::value* AnswerInput::find(std::string_view name) const {
 }
 
 // In a Redis reply, the fields of a nested struct are flattened into the outer one.
-const json::value* AnswerInput::object(std::string_view name) const {
+const json::value* JsonResponseDecoder::object(std::string_view name) const {
   if (part_.is_array()) {
     return &part_;
   }
   return find(name);
 }
 
-std::span<const json::value> AnswerInput::items(std::string_view name) const {
+std::span<const json::value> JsonResponseDecoder::items(std::string_view name) const {
   const json::value* const list = find(name);
   if (list == nullptr || !list->is_array()) {
     return {};
@@ -394,24 +396,24 @@ std::span<const json::value> AnswerInput::items(std::string_view name) const {
   return {list->get_array().data(), list->get_array().size()};
 }
 
-AnswerInput::Pairs AnswerInput::pairs(std::string_view name) const {
+JsonResponseDecoder::Pairs JsonResponseDecoder::pairs(std::string_view name) const {
   Pairs pairs;
   if (const json::value* const map = find(name); map != nullptr && map->is_object()) {
     for (const json::key_value_pair& pair : map->get_object()) {
       std::string_view key = pair.key();
       key.remove_suffix(key.ends_with(kCoded) ? kCoded.size() : 0);
-      pairs.emplace_back(key, AnswerInput(*map, body_).text(key).value_or(""));
+      pairs.emplace_back(key, JsonResponseDecoder(*map, body_).text(key).value_or(""));
     }
   }
   const std::span<const json::value> map = items(name);
   for (size_t at = 0; at + 1 < map.size(); at += 2) {
-    pairs.emplace_back(AnswerInput(map[at], body_).text("").value_or(""),
-                       AnswerInput(map[at + 1], body_).text("").value_or(""));
+    pairs.emplace_back(JsonResponseDecoder(map[at], body_).text("").value_or(""),
+                       JsonResponseDecoder(map[at + 1], body_).text("").value_or(""));
   }
   return pairs;
 }
 
-std::optional<std::string_view> AnswerInput::text(std::string_view name) const {
+std::optional<std::string_view> JsonResponseDecoder::text(std::string_view name) const {
   if (const json::value* const plain = find(name); plain != nullptr && plain->is_string()) {
     return std::string_view(plain->get_string());
   }
@@ -423,7 +425,7 @@ std::optional<std::string_view> AnswerInput::text(std::string_view name) const {
       base64_decode(std::string_view(coded->get_string())).value_or(""));
 }
 
-std::optional<uint64_t> AnswerInput::number(std::string_view name) const {
+std::optional<uint64_t> JsonResponseDecoder::number(std::string_view name) const {
   const json::value* const value = find(name);
   switch (value == nullptr ? json::kind::null : value->kind()) {
     case json::kind::bool_: return value->get_bool() ? 1 : 0;
@@ -435,7 +437,7 @@ std::optional<uint64_t> AnswerInput::number(std::string_view name) const {
 
 // Reads a duration in either of two forms: "lease_ms": 12, as nodes send it, or "lease": "12ms", as
 // json_of() writes it.
-std::optional<Duration> AnswerInput::duration(std::string_view name) const {
+std::optional<Duration> JsonResponseDecoder::duration(std::string_view name) const {
   std::optional<uint64_t> millis = number(std::string(name) + "_ms");
   const std::string_view word = millis ? "" : text(name).value_or("");
   if (word.ends_with("ms") && !read_whole(word.substr(0, word.size() - 2), millis.emplace())) {
@@ -448,7 +450,8 @@ std::optional<Duration> AnswerInput::duration(std::string_view name) const {
   return Duration::millis(static_cast<int64_t>(*millis));
 }
 
-std::optional<Stamp> AnswerInput::stamp(std::string_view name, const verb::Rule& rule) const {
+std::optional<Stamp> JsonResponseDecoder::stamp(std::string_view name,
+                                                const verb::Rule& rule) const {
   const std::string key = std::string(name) + "_ms";
   const std::optional<uint64_t> millis = number(key);
   if (!millis) {
@@ -473,8 +476,8 @@ std::optional<Stamp> AnswerInput::stamp(std::string_view name, const verb::Rule&
   return stamp;
 }
 
-std::optional<size_t> AnswerInput::choice(std::string_view name,
-                                          std::span<const std::string_view> words) const {
+std::optional<size_t> JsonResponseDecoder::choice(std::string_view name,
+                                                  std::span<const std::string_view> words) const {
   const std::optional<std::string_view> word = text(name);
   const auto found = word ? std::ranges::find(words, *word) : words.end();
   if (found == words.end()) {
@@ -485,8 +488,8 @@ std::optional<size_t> AnswerInput::choice(std::string_view name,
 
 }  // namespace
 
-void read_response(verb::MutableValue answer, ResponseBody& body) {
-  AnswerInput(body.tree, body).visit("", answer, verb::kAnyValue);
+void read_response(verb::MutableValueRef answer, ResponseBody& body) {
+  JsonResponseDecoder(body.tree, body).visit("", answer, verb::kAnyValue);
 }
 
 }  // namespace quorate::client

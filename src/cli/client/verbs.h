@@ -3,16 +3,16 @@
 // and decodes the response into the verb's Answer struct.
 //
 //   const auto taken = client::ask(http, task::LeaseTasks{.worker = name, .held = held});
-//   for (const task::Lease& lease : taken->tasks) ...
+//   for (const task::LeasedTask& lease : taken->tasks) ...
 //
-//   verb --> Printable --> call_of(): method, path, query string and JSON
-//                     `--> words_of(): a Redis command (clients/cpp/verbs.h sends it)
+//   verb --> AnyAnswerRef --> call_of(): method, path, query string and JSON
+//                        `--> words_of(): a Redis command (clients/cpp/verbs.h sends it)
 //   answer <-- read_response() <-- ResponseBody: JSON, or a Redis reply in the same tree
 //
 //   1. A field that has its default value is not sent, so an older node understands every request
 //      that uses no newer field.
 //   2. A field that the response lacks keeps its default value, and unknown fields are ignored.
-//   3. The caller decides whether a call may be repeated (Call in http_client.h).
+//   3. The caller decides whether a call may be repeated (HttpRequest in http_client.h).
 //
 // verbs.cc encodes and decodes the structs generically, using their field tables
 // (verb/field_table.h).
@@ -39,11 +39,11 @@ namespace quorate::client {
 // RequestFields is a type-erased view of a request struct, together with the default values of its
 // type. It is valid as long as that struct is.
 struct RequestFields {
-  template <verb::FieldsValue T>
+  template <verb::StructWithFields T>
   explicit RequestFields(const T& value) : given(value), defaults(default_of<T>()) {}
 
-  verb::Printable given;
-  verb::Printable defaults;
+  verb::AnyAnswerRef given;
+  verb::AnyAnswerRef defaults;
 
  private:
   template <class T>
@@ -61,15 +61,15 @@ using ExtraFields = std::vector<std::pair<std::string, std::string>>;
 
 // Builds the HTTP request for a verb: returns `how` with the method, target and body filled in. The
 // verb must declare its route (Verb::http).
-[[nodiscard]] Call call_of(const verb::Verb& verb, const RequestFields& fields, Call how,
-                           const ExtraFields& more = {});
+[[nodiscard]] HttpRequest call_of(const verb::Verb& verb, const RequestFields& fields,
+                                  HttpRequest how, const ExtraFields& more = {});
 // Returns call options with an idempotency key, for the `how` argument of ask() and call_of(). The
 // write then takes effect once, even if it is sent several times.
-[[nodiscard]] Call with_key(std::string key = new_idempotency_key());
+[[nodiscard]] HttpRequest with_key(std::string key = new_idempotency_key());
 // Returns the fields as a JSON request body.
 [[nodiscard]] std::string json_of(const RequestFields& fields);
 // Returns the words of the Redis command for a verb, in the form that
-// resp/protocol/argument_source.h describes.
+// resp/protocol/argument_field_source.h describes.
 [[nodiscard]] std::vector<std::string> words_of(std::string_view service, const verb::Verb& verb,
                                                 const RequestFields& fields);
 
@@ -107,18 +107,18 @@ struct DecodedResponse : T {
   }
 };
 
-// FormOf<T> is the struct into which a client decodes a response of type T. It is usually T itself.
-// If nodes send T in a different form, T::ClientForm, it is that struct. The exception is a
+// ClientFormOf<T> is the struct into which a client decodes a response of type T. It is usually T
+// itself. If nodes send T in a different form, T::ClientForm, it is that struct. The exception is a
 // T::ClientForm without a default constructor, which cannot be decoded into. The client then uses
 // T, and gets only the fields that both structs have.
 template <class T>
-struct FormOf : std::type_identity<T> {};
+struct ClientFormOf : std::type_identity<T> {};
 template <class T>
 requires std::default_initializable<typename T::ClientForm>
-struct FormOf<T> : std::type_identity<typename T::ClientForm> {
+struct ClientFormOf<T> : std::type_identity<typename T::ClientForm> {
 };
 template <class V>
-using AnswerOf = typename FormOf<typename V::Answer>::type;
+using AnswerOf = typename ClientFormOf<typename V::Answer>::type;
 template <class V>
 using ResponseOrError = Result<DecodedResponse<AnswerOf<V>>>;
 
@@ -129,11 +129,11 @@ template <class Enum>
 }
 
 // Fills a struct from the response. Its strings refer to `body`.
-void read_response(verb::MutableValue answer, ResponseBody& body);
+void read_response(verb::MutableValueRef answer, ResponseBody& body);
 
 // Parses the response of a call. Returns the call's error, or kInternal if the body is not a JSON
 // object.
-[[nodiscard]] Result<std::shared_ptr<ResponseBody>> body_of(Result<Answer> answer);
+[[nodiscard]] Result<std::shared_ptr<ResponseBody>> body_of(Result<HttpResponse> answer);
 // Parses a text as a JSON object. `origin` names its source in the error message.
 [[nodiscard]] Result<std::shared_ptr<ResponseBody>> parse_body(std::string text,
                                                                const std::string& origin);
@@ -152,7 +152,7 @@ template <class T>
 
 // Sends a verb and reads its answer. `http` is an HttpClient, or any object with the same call().
 template <verb::DeclaredVerb V, class Http>
-[[nodiscard]] ResponseOrError<V> ask(Http& http, const V& verb, Call how = {},
+[[nodiscard]] ResponseOrError<V> ask(Http& http, const V& verb, HttpRequest how = {},
                                      const ExtraFields& more = {}) {
   static_assert(!V::kVerb.http.empty(), "the verb must declare an HTTP route in Verb::http");
   return received<AnswerOf<V>>(

@@ -58,7 +58,7 @@ struct Stored {
 struct Store {
   static constexpr verb::Verb kVerb = {
       .name = "store", .text = "", .http = "POST /v1/boxes/{box...}/store"};
-  static constexpr Rule kScopeRule = {.resource = verb::Resource::kScope};
+  static constexpr Rule kScopeRule = {.resource = verb::ResourceRole::kScope};
   static constexpr Rule kLease = {.preset = 30'000};
   static constexpr Rule kPieces = {.word = "piece"};
   uint64_t scope = 0;
@@ -83,7 +83,7 @@ struct Store {
 
 std::string line_of(const Store& store, const ExtraFields& more = {},
                     const verb::Verb& verb = Store::kVerb) {
-  const Call call = call_of(verb, RequestFields(store), {}, more);
+  const HttpRequest call = call_of(verb, RequestFields(store), {}, more);
   return call.method + " " + call.target + " " + call.body;
 }
 

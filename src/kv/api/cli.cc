@@ -23,42 +23,42 @@ using verb::VerbInfo;
 
 namespace {
 
-constexpr Flag kKeyspace = {"--keyspace", "NAME", "the keyspace to use (default: 'default')"};
-constexpr Flag kConsistency = {"--consistency", "LEVEL",
-                               "linearizable (default), follower, bounded or eventual"};
-constexpr Flag kBound = {"--bound", "DURATION",
-                         "maximum staleness of a bounded read, such as 100ms"};
-constexpr Flag kPrefix = {"--prefix", "PREFIX", "only keys with this prefix"};
-constexpr Flag kFence = {
+constexpr FlagSpec kKeyspace = {"--keyspace", "NAME", "the keyspace to use (default: 'default')"};
+constexpr FlagSpec kConsistency = {"--consistency", "LEVEL",
+                                   "linearizable (default), follower, bounded or eventual"};
+constexpr FlagSpec kBound = {"--bound", "DURATION",
+                             "maximum staleness of a bounded read, such as 100ms"};
+constexpr FlagSpec kPrefix = {"--prefix", "PREFIX", "only keys with this prefix"};
+constexpr FlagSpec kFence = {
     "--fence", "LOCK=TOKEN",
     "fencing token; reject the write if a later holder of the lock has already written"};
-constexpr Flag kFenceDomain = {"--fence-domain", "N",
-                               "the domain of the lock in --fence (default: 0)"};
-constexpr Flag kFile = {"--file", "FILE", "read the value from a file (or -f)"};
+constexpr FlagSpec kFenceDomain = {"--fence-domain", "N",
+                                   "the domain of the lock in --fence (default: 0)"};
+constexpr FlagSpec kFile = {"--file", "FILE", "read the value from a file (or -f)"};
 
-constexpr Flag kGetFlags[] = {kConsistency,
-                              kBound,
-                              {"--meta", "", "also show version, revisions, expiry and node"},
-                              kKeyspace};
-constexpr Flag kReadFlags[] = {kConsistency, kBound, kKeyspace};
-constexpr Flag kPersistFlags[] = {kFence, kFenceDomain, kKeyspace};
-constexpr Flag kTxnFlags[] = {kFile, kFence, kFenceDomain, kKeyspace};
-constexpr Flag kPutManyFlags[] = {
+constexpr FlagSpec kGetFlags[] = {kConsistency,
+                                  kBound,
+                                  {"--meta", "", "also show version, revisions, expiry and node"},
+                                  kKeyspace};
+constexpr FlagSpec kReadFlags[] = {kConsistency, kBound, kKeyspace};
+constexpr FlagSpec kPersistFlags[] = {kFence, kFenceDomain, kKeyspace};
+constexpr FlagSpec kTxnFlags[] = {kFile, kFence, kFenceDomain, kKeyspace};
+constexpr FlagSpec kPutManyFlags[] = {
     {"--ttl", "DURATION", "TTL for the items that do not specify one"},
     {"--file", "FILE", "JSON lines: {\"key\",\"value\",\"ttl\"} (or -f)"}};
-constexpr Flag kWatchFlags[] = {
+constexpr FlagSpec kWatchFlags[] = {
     kPrefix,
     {"--after", "CURSOR", "resume after this cursor of an earlier watch (default: start now)"},
     {"--count", "N", "exit after this many changes"},
     kKeyspace};
-constexpr Flag kExportFlags[] = {
+constexpr FlagSpec kExportFlags[] = {
     {"--format", "json|resp",
      "JSON lines (strings only), or Redis commands (all types); default: json"},
     kPrefix,
     kConsistency,
     kBound,
     kKeyspace};
-constexpr Flag kImportFlags[] = {
+constexpr FlagSpec kImportFlags[] = {
     {"--force", "", "overwrite existing keys and functions when importing from Redis"},
     {"--mirror", "", "like --force, and delete the keys and functions that Redis does not have"},
     {"--follow", "", "keep copying the keys that change in Redis, until Ctrl-C or SIGTERM"},
@@ -83,8 +83,9 @@ constexpr size_t kMany = limits::kBatchItemsMax;
 // into static storage that is never freed.
 Command with_verb(const VerbInfo& verb, Command command) {
   static std::deque<std::string> texts;
-  static std::deque<std::vector<Flag>> flag_lists;
-  std::vector<Flag>& flags = flag_lists.emplace_back(command.flags.begin(), command.flags.end());
+  static std::deque<std::vector<FlagSpec>> flag_lists;
+  std::vector<FlagSpec>& flags =
+      flag_lists.emplace_back(command.flags.begin(), command.flags.end());
   bool has_value = false;
   for (const FieldInfo& field : verb::fields_of(verb)) {
     has_value = has_value || field.name == "value";
@@ -92,7 +93,7 @@ Command with_verb(const VerbInfo& verb, Command command) {
         std::ranges::count(kNoFlags, field.name) != 0) {
       continue;
     }
-    Flag& flag = flags.emplace_back(flag_for(field, texts));
+    FlagSpec& flag = flags.emplace_back(flag_for(field, texts));
     if (field.type == FieldType::kText) {
       flag.value = "VALUE";
     }
@@ -120,7 +121,7 @@ Command with_verb(const VerbInfo& verb, Command command) {
 }
 
 template <class V>
-ExitCode run_plain(Session& session) {
+ExitCode run_plain(CommandContext& session) {
   return run_declared(session, kv::kInfoOf<V>);
 }
 
@@ -128,12 +129,12 @@ struct CommandDefinition {
   std::string_view name;
   std::string_view usage;  // "KEY [N]": one or two words; "KEY...": one or more
   std::string_view help;
-  std::string_view summary = {};     // if set, replaces the declared summary
-  std::span<const Flag> flags = {};  // in addition to the flags of the declared fields
+  std::string_view summary = {};         // if set, replaces the declared summary
+  std::span<const FlagSpec> flags = {};  // in addition to the flags of the declared fields
 };
 
 template <class V>
-Command command_of(const CommandDefinition& row, ExitCode (*run)(Session&) = run_plain<V>) {
+Command command_of(const CommandDefinition& row, ExitCode (*run)(CommandContext&) = run_plain<V>) {
   const auto words = static_cast<size_t>(std::ranges::count(row.usage, ' ') + !row.usage.empty());
   const auto optional = static_cast<size_t>(std::ranges::count(row.usage, '['));
   const bool is_open = row.usage.find("...") != std::string_view::npos;
@@ -324,7 +325,7 @@ Status put_field(const VerbInfo& verb, const FieldInfo& field, const std::string
 
 }  // namespace
 
-Result<json::object> fields_given(const Session& session, const VerbInfo& verb) {
+Result<json::object> fields_given(const CommandContext& session, const VerbInfo& verb) {
   const Arguments& arguments = session.arguments();
   json::object fields;
   size_t word = 0;
@@ -347,15 +348,15 @@ Result<json::object> fields_given(const Session& session, const VerbInfo& verb) 
   return fields;
 }
 
-Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const json::object& fields,
-                                 std::string value) {
+Result<client::HttpResponse> send_verb(CommandContext& session, const VerbInfo& verb,
+                                       const json::object& fields, std::string value) {
   constexpr std::string_view kKeyInPath = "{key...}";
   auto [method, path] = verb::http_route_of({}, verb);
   if (const size_t at = path.find(kKeyInPath); at != std::string::npos) {
     path.replace(at, kKeyInPath.size(), percent_encode(get_bytes(fields, "key")));
   }
   UrlBuilder target = target_of(session, path);
-  client::Call call{.method = std::string(method), .body = std::move(value)};
+  client::HttpRequest call{.method = std::string(method), .body = std::move(value)};
   if (kv::has_json_body(verb.verb)) {
     call.body = serialize_fields(fields);
     call.reads = verb.is_query;
@@ -377,7 +378,7 @@ Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const j
   return session.call(std::move(call));
 }
 
-ExitCode run_declared(Session& session, const VerbInfo& verb) {
+ExitCode run_declared(CommandContext& session, const VerbInfo& verb) {
   const Result<json::object> fields = fields_given(session, verb);
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
@@ -398,7 +399,7 @@ ExitCode run_declared(Session& session, const VerbInfo& verb) {
 
 std::span<const Command> kv_commands() { return kKvCommands; }
 
-ExitCode kv_main(const std::vector<std::string>& words, Io& io) {
+ExitCode kv_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_command("kv", "Keys and values, replicated and durable.", kKvCommands, words, io);
 }
 

@@ -6,8 +6,8 @@
 
 #include <functional>
 
+#include "cli/command_context.h"
 #include "cli/requests.h"
-#include "cli/session.h"
 
 namespace quorate::verb {
 struct VerbInfo;
@@ -16,68 +16,71 @@ struct VerbInfo;
 namespace quorate::cli {
 
 [[nodiscard]] std::span<const Command> kv_commands();
-[[nodiscard]] ExitCode kv_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode kv_main(const std::vector<std::string>& words, ConsoleIo& io);
 [[nodiscard]] std::span<const Command> keyspace_commands();
-[[nodiscard]] ExitCode keyspace_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode keyspace_main(const std::vector<std::string>& words, ConsoleIo& io);
 
 // ---- declared verbs; cli.cc ---------------------------------------------------------------------
 
 // Builds the fields of a request from the command line. Required fields come from the positional
 // arguments, and optional fields from flags. The field "value" is not read here.
-[[nodiscard]] Result<boost::json::object> fields_given(const Session& session,
+[[nodiscard]] Result<boost::json::object> fields_given(const CommandContext& session,
                                                        const verb::VerbInfo& verb);
 // Sends the command or query `verb` as an HTTP request with these fields. The keyspace, the fencing
 // token and the read consistency come from the command-line flags.
-[[nodiscard]] Result<client::Answer> send_verb(Session& session, const verb::VerbInfo& verb,
-                                               const boost::json::object& fields,
-                                               std::string value = {});
+[[nodiscard]] Result<client::HttpResponse> send_verb(CommandContext& session,
+                                                     const verb::VerbInfo& verb,
+                                                     const boost::json::object& fields,
+                                                     std::string value = {});
 // Runs a CLI command that needs no code of its own. Builds the request for `verb` from the command
-// line, sends it, and prints the response. The output format is the template Verb::said, such as
-// "ok, version {version}".
-[[nodiscard]] ExitCode run_declared(Session& session, const verb::VerbInfo& verb);
+// line, sends it, and prints the response. The output format is the template Verb::cli_text, such
+// as "ok, version {version}".
+[[nodiscard]] ExitCode run_declared(CommandContext& session, const verb::VerbInfo& verb);
 
 // ---- commands that need more than run_declared() ------------------------------------------------
 
 // Commands on one key (cli_keys.cc).
-[[nodiscard]] ExitCode kv_put(Session& session);
-[[nodiscard]] ExitCode kv_cas(Session& session);
-[[nodiscard]] ExitCode kv_get(Session& session);
-[[nodiscard]] ExitCode kv_ttl(Session& session);
-[[nodiscard]] ExitCode kv_del(Session& session);
-[[nodiscard]] ExitCode kv_touch(Session& session);
-[[nodiscard]] ExitCode kv_persist(Session& session);
-[[nodiscard]] ExitCode kv_incr(Session& session);
-[[nodiscard]] ExitCode kv_decr(Session& session);
-[[nodiscard]] ExitCode kv_rate_limit(Session& session);
+[[nodiscard]] ExitCode kv_put(CommandContext& session);
+[[nodiscard]] ExitCode kv_cas(CommandContext& session);
+[[nodiscard]] ExitCode kv_get(CommandContext& session);
+[[nodiscard]] ExitCode kv_ttl(CommandContext& session);
+[[nodiscard]] ExitCode kv_del(CommandContext& session);
+[[nodiscard]] ExitCode kv_touch(CommandContext& session);
+[[nodiscard]] ExitCode kv_persist(CommandContext& session);
+[[nodiscard]] ExitCode kv_incr(CommandContext& session);
+[[nodiscard]] ExitCode kv_decr(CommandContext& session);
+[[nodiscard]] ExitCode kv_rate_limit(CommandContext& session);
 
 // Commands on many keys (cli_keys.cc).
-[[nodiscard]] ExitCode kv_put_many(Session& session);
-[[nodiscard]] ExitCode kv_get_many(Session& session);
-[[nodiscard]] ExitCode kv_exists(Session& session);
-[[nodiscard]] ExitCode kv_scan(Session& session);
-[[nodiscard]] ExitCode kv_find(Session& session);
-[[nodiscard]] ExitCode kv_delete_range(Session& session);
-[[nodiscard]] ExitCode kv_indexes(Session& session);
+[[nodiscard]] ExitCode kv_put_many(CommandContext& session);
+[[nodiscard]] ExitCode kv_get_many(CommandContext& session);
+[[nodiscard]] ExitCode kv_exists(CommandContext& session);
+[[nodiscard]] ExitCode kv_scan(CommandContext& session);
+[[nodiscard]] ExitCode kv_find(CommandContext& session);
+[[nodiscard]] ExitCode kv_delete_range(CommandContext& session);
+[[nodiscard]] ExitCode kv_indexes(CommandContext& session);
 
 // Export and import of whole keyspaces (cli_transfer.cc).
-[[nodiscard]] ExitCode kv_export(Session& session);
-[[nodiscard]] ExitCode kv_import(Session& session);
+[[nodiscard]] ExitCode kv_export(CommandContext& session);
+[[nodiscard]] ExitCode kv_import(CommandContext& session);
 // Scans the keys that begin with the --prefix flag, and calls `take` for each page. An empty
 // `keyspace` is the default keyspace.
-[[nodiscard]] Status each_page_of(Session& session, const std::string& keyspace, bool keys_only,
+[[nodiscard]] Status each_page_of(CommandContext& session, const std::string& keyspace,
+                                  bool keys_only,
                                   const std::function<Status(const boost::json::array&)>& take);
 
 // Export as Redis commands, and import from a Redis server (cli_redis.cc).
 using ExportOutput = std::function<Status(std::string_view bytes)>;
-[[nodiscard]] Status export_resp(Session& session, const ExportOutput& output, uint64_t& exported);
-[[nodiscard]] ExitCode kv_import_redis(Session& session);
+[[nodiscard]] Status export_resp(CommandContext& session, const ExportOutput& output,
+                                 uint64_t& exported);
+[[nodiscard]] ExitCode kv_import_redis(CommandContext& session);
 
 // Transactions and watches (cli_keys.cc).
-[[nodiscard]] ExitCode kv_txn(Session& session);
-[[nodiscard]] ExitCode kv_watch(Session& session);
+[[nodiscard]] ExitCode kv_txn(CommandContext& session);
+[[nodiscard]] ExitCode kv_watch(CommandContext& session);
 
 // Visits every keyspace of the cluster, in the order of their names.
-[[nodiscard]] Status each_keyspace(Session& session,
+[[nodiscard]] Status each_keyspace(CommandContext& session,
                                    const std::function<void(const boost::json::object&)>& take);
 
 }  // namespace quorate::cli

@@ -34,7 +34,7 @@ size_t size_of(const Strings& words) {
 
 // Runs HPEXPIRETIME commands on `source`. A server without that command has no hash field TTLs, so
 // the result is then a null reply for each command.
-Result<std::vector<ReplyTree>> read_field_expiries(Peer& source,
+Result<std::vector<ReplyTree>> read_field_expiries(RedisEndpoint& source,
                                                    const std::vector<Strings>& commands) {
   Result<std::vector<ReplyTree>> replies = source.run(commands);
   if (replies.status().code() == Code::kInvalidArgument ||
@@ -63,7 +63,7 @@ Strings field_expiry_command(ElementCursor paging, const ReplyTree& page) {
 // recreate it. After an error reply, it records the key as a failure and stops.
 class CollectionReader {
  public:
-  CollectionReader(Peer& source, ElementCursor paging, KeySink& sink)
+  CollectionReader(RedisEndpoint& source, ElementCursor paging, KeySink& sink)
       : source_(source), paging_(std::move(paging)), key_(paging_.key), sink_(sink) {}
 
   // `reply` is the reply to the command for the first page, which the caller has already sent.
@@ -270,7 +270,7 @@ class CollectionReader {
     return Status::success();
   }
 
-  Peer& source_;
+  RedisEndpoint& source_;
   ElementCursor paging_;
   const std::string& key_;
   KeySink& sink_;
@@ -282,7 +282,7 @@ class CollectionReader {
 // Collections are read in pages, and `pages` has the first page of each key. Reads the expiry times
 // of the hash fields in these pages, with one pipeline of HPEXPIRETIME commands.
 Result<std::vector<ReplyTree>> read_first_expiries(
-    Peer& source, const std::vector<std::pair<ElementCursor, int64_t>>& found,
+    RedisEndpoint& source, const std::vector<std::pair<ElementCursor, int64_t>>& found,
     const std::vector<ReplyTree>& pages) {
   std::vector<Strings> commands;
   std::vector<size_t> places;
@@ -301,7 +301,7 @@ Result<std::vector<ReplyTree>> read_first_expiries(
   return all;
 }
 
-Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& sink) {
+Status read_some_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
   std::vector<Strings> commands;
   for (const std::string& key : keys) {  // PTTL is the fallback for Redis before version 7
     commands.insert(commands.end(), {{"TYPE", key}, {"PEXPIRETIME", key}, {"PTTL", key}});
@@ -355,7 +355,7 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
 
 // Computes hashes of each key's content, so that two copies can be compared. The result does not
 // depend on the page size, or on the order in which a set or hash returns its members.
-class Fingerprints final : public KeySink {
+class FingerprintSink final : public KeySink {
  public:
   struct Fingerprint {
     std::vector<uint64_t> parts;
@@ -408,8 +408,8 @@ class Fingerprints final : public KeySink {
   std::map<std::string, Fingerprint> prints_;
 };
 
-std::string difference(const Fingerprints::Fingerprint& source,
-                       const Fingerprints::Fingerprint& target) {
+std::string difference(const FingerprintSink::Fingerprint& source,
+                       const FingerprintSink::Fingerprint& target) {
   constexpr int64_t kClocksDifferMillis = 1'000;
   if (source.parts.empty() != target.parts.empty()) {
     const int64_t end = std::max(source.end, target.end);
@@ -434,7 +434,7 @@ std::string difference(const Fingerprints::Fingerprint& source,
 
 }  // namespace
 
-Status read_keys(Peer& source, std::span<const std::string> keys, KeySink& sink) {
+Status read_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
   for (size_t at = 0; at < keys.size(); at += kKeysAtOnce) {
     RETURN_IF_ERROR(
         read_some_keys(source, keys.subspan(at, std::min(kKeysAtOnce, keys.size() - at)), sink));
@@ -442,10 +442,11 @@ Status read_keys(Peer& source, std::span<const std::string> keys, KeySink& sink)
   return Status::success();
 }
 
-Result<std::map<std::string, std::string>> compare_keys(Peer& source, Peer& target,
+Result<std::map<std::string, std::string>> compare_keys(RedisEndpoint& source,
+                                                        RedisEndpoint& target,
                                                         std::span<const std::string> keys) {
-  Fingerprints there;
-  Fingerprints here;
+  FingerprintSink there;
+  FingerprintSink here;
   RETURN_IF_ERROR(read_keys(source, keys, there));
   RETURN_IF_ERROR(read_keys(target, keys, here));
   there.failures.merge(here.failures);
@@ -457,7 +458,7 @@ Result<std::map<std::string, std::string>> compare_keys(Peer& source, Peer& targ
   return std::move(there.failures);
 }
 
-Result<Strings> existing_keys(Peer& peer, std::span<const std::string> keys) {
+Result<Strings> existing_keys(RedisEndpoint& peer, std::span<const std::string> keys) {
   Strings found;
   for (size_t begin = 0; begin < keys.size(); begin += kCommandsAtOnce) {
     std::vector<Strings> commands;
@@ -475,7 +476,7 @@ Result<Strings> existing_keys(Peer& peer, std::span<const std::string> keys) {
   return found;
 }
 
-Result<std::map<std::string, std::string>> libraries_of(Peer& peer) {
+Result<std::map<std::string, std::string>> libraries_of(RedisEndpoint& peer) {
   const Result<ReplyTree> list = peer.ask({"FUNCTION", "LIST", "WITHCODE"});
   std::map<std::string, std::string> libraries;
   if (!list.ok() && list.status().message().starts_with("FUNCTION: ERR unknown command")) {

@@ -29,11 +29,12 @@ class KeySink {
 inline constexpr size_t kKeysAtOnce = 200;
 // Reads the keys from `source`, and passes the commands that rebuild them to `sink`. Keys that do
 // not exist are skipped. A key that is modified meanwhile may be read in an inconsistent state.
-[[nodiscard]] Status read_keys(Peer& source, std::span<const std::string> keys, KeySink& sink);
+[[nodiscard]] Status read_keys(RedisEndpoint& source, std::span<const std::string> keys,
+                               KeySink& sink);
 
 class KeyWriter final : public KeySink {
  public:
-  explicit KeyWriter(Peer& target) : target_(target) {}
+  explicit KeyWriter(RedisEndpoint& target) : target_(target) {}
   [[nodiscard]] Status add_command(const std::string& key, Strings command) override;
   // Sends the buffered commands. If copying a collection has failed, deletes its partial copy.
   [[nodiscard]] Status finish();
@@ -41,7 +42,7 @@ class KeyWriter final : public KeySink {
  private:
   [[nodiscard]] Status send();
 
-  Peer& target_;
+  RedisEndpoint& target_;
   std::vector<Strings> commands_;
   Strings keys_;  // the key of each command in commands_
   size_t bytes_ = 0;
@@ -55,10 +56,10 @@ class KeyWriter final : public KeySink {
 // Compares the keys on both sides. Returns a description of the difference for each key that
 // differs.
 [[nodiscard]] Result<std::map<std::string, std::string>> compare_keys(
-    Peer& source, Peer& target, std::span<const std::string> keys);
+    RedisEndpoint& source, RedisEndpoint& target, std::span<const std::string> keys);
 // Returns the subset of `keys` that exist on the peer.
-[[nodiscard]] Result<Strings> existing_keys(Peer& peer, std::span<const std::string> keys);
+[[nodiscard]] Result<Strings> existing_keys(RedisEndpoint& peer, std::span<const std::string> keys);
 // Returns the source code of each Redis function library, by the library's name.
-[[nodiscard]] Result<std::map<std::string, std::string>> libraries_of(Peer& peer);
+[[nodiscard]] Result<std::map<std::string, std::string>> libraries_of(RedisEndpoint& peer);
 
 }  // namespace quorate::cli

@@ -24,7 +24,7 @@ namespace quorate::cli {
 // (kv/responses.h).
 
 template <class V>
-[[nodiscard]] auto ask_about_keys(Session& session, const boost::json::object& fields) {
+[[nodiscard]] auto ask_about_keys(CommandContext& session, const boost::json::object& fields) {
   return client::received<kv::ResponseOf<V>>(
       client::body_of(send_verb(session, kv::kInfoOf<V>, fields)));
 }
@@ -39,12 +39,12 @@ template <class V>
 }
 
 namespace json = boost::json;
-using client::Answer;
-using client::Call;
+using client::HttpRequest;
+using client::HttpResponse;
 
 namespace {
 
-auto count_conditions(const Session& session) {
+auto count_conditions(const CommandContext& session) {
   return std::ranges::count_if(session.arguments().flags,
                                [](const auto& flag) { return flag.first.starts_with("--if-"); });
 }
@@ -59,7 +59,8 @@ std::string describe_expiry(const DecodedResponse<T>& answer) {
   return "expires in " + shown_span(get_number(answer.body->tree.get_object(), "ttl_ms"));
 }
 
-std::string describe_item(const DecodedResponse<kv::ResponseItem>& item, const Answer& answer) {
+std::string describe_item(const DecodedResponse<kv::ResponseItem>& item,
+                          const HttpResponse& answer) {
   return value_or_type(item) + "\nversion " + std::to_string(item.version) + ", created at " +
          std::to_string(item.created.value()) + ", modified at " +
          std::to_string(item.modified.value()) + ", " + describe_expiry(item) + "\nfrom node " +
@@ -71,7 +72,7 @@ std::string describe_item(const DecodedResponse<kv::ResponseItem>& item, const A
 
 // Formats an element of a collection: its "id", "field", "value" and "score", where present. Each
 // is followed by a tab.
-std::string parts_of(Session& session, const json::object& element) {
+std::string parts_of(CommandContext& session, const json::object& element) {
   std::string line;
   for (const std::string name : {"id", "field", "value", "score"}) {
     if (element.contains(name) || element.contains(name + "_base64")) {
@@ -87,7 +88,8 @@ std::string parts_of(Session& session, const json::object& element) {
 
 // Prints all elements of a collection, such as a list. `answer` holds the first page, and the
 // remaining pages are fetched here. With --json, each page is one line.
-ExitCode print_elements(Session& session, const UrlBuilder& target, Result<Answer> answer) {
+ExitCode print_elements(CommandContext& session, const UrlBuilder& target,
+                        Result<HttpResponse> answer) {
   const std::string type(answer->header("Quorate-Type").value_or(""));
   while (answer.ok() && answer->header("Quorate-Type") == type) {
     const json::object page = object_of(answer);
@@ -108,7 +110,7 @@ ExitCode print_elements(Session& session, const UrlBuilder& target, Result<Answe
                                   : answer.status());
 }
 
-ExitCode increment(Session& session, bool down) {
+ExitCode increment(CommandContext& session, bool down) {
   const Arguments& arguments = session.arguments();
   const verb::VerbInfo& verb = kv::kInfoOf<kv::Increment>;
   const std::string text = arguments.words.size() > 1 ? arguments.words[1] : "1";
@@ -123,7 +125,7 @@ ExitCode increment(Session& session, bool down) {
               [&verb](const json::object& answer) { return summary_text_of(verb.verb, answer); });
 }
 
-ExitCode touch(Session& session, const Result<json::object>& fields) {
+ExitCode touch(CommandContext& session, const Result<json::object>& fields) {
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
   }
@@ -132,35 +134,35 @@ ExitCode touch(Session& session, const Result<json::object>& fields) {
   });
 }
 
-Result<DecodedResponse<kv::ResponseItem>> item_in(const Result<Answer>& answer) {
+Result<DecodedResponse<kv::ResponseItem>> item_in(const Result<HttpResponse>& answer) {
   return client::received<kv::ResponseItem>(client::body_of(answer));
 }
 
 }  // namespace
 
-ExitCode kv_put(Session& session) {
+ExitCode kv_put(CommandContext& session) {
   if (count_conditions(session) > 1) {
     return session.usage_error("give at most one of the --if- flags");
   }
   return run_declared(session, kv::kInfoOf<kv::Put>);
 }
 
-ExitCode kv_cas(Session& session) {
+ExitCode kv_cas(CommandContext& session) {
   if (count_conditions(session) != 1) {
     return session.usage_error("give exactly one of the --if- flags");
   }
   return run_declared(session, kv::kInfoOf<kv::Put>);
 }
 
-ExitCode kv_get(Session& session) {
+ExitCode kv_get(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const bool details = session.json() || arguments.has("--meta");
   UrlBuilder target = target_of_key(session, arguments.words[0]);
-  Call call{.target = pass_read_flags(session, target).text()};
+  HttpRequest call{.target = pass_read_flags(session, target).text()};
   if (details) {
     call.headers.emplace_back("Accept", "application/json");
   }
-  const Result<Answer> answer = session.call(call);
+  const Result<HttpResponse> answer = session.call(call);
   if (answer.ok() && answer->header("Quorate-Type") && !arguments.has("--meta")) {
     return print_elements(session, target, answer);
   }
@@ -173,14 +175,14 @@ ExitCode kv_get(Session& session) {
               [&answer](const auto& item) { return describe_item(item, *answer); });
 }
 
-ExitCode kv_ttl(Session& session) {
+ExitCode kv_ttl(CommandContext& session) {
   UrlBuilder target = target_of_key(session, session.arguments().words[0]);
   pass_read_flags(session, target).add("meta", "true");
   return show(session, item_in(session.call({.target = target.text()})),
               [](const auto& item) { return describe_expiry(item) + "\n"; });
 }
 
-ExitCode kv_del(Session& session) {
+ExitCode kv_del(CommandContext& session) {
   const bool is_one = session.arguments().words.size() == 1;
   if (count_conditions(session) > (is_one ? 1 : 0)) {
     return session.usage_error("give at most one --if- flag, and only when deleting a single key");
@@ -188,19 +190,19 @@ ExitCode kv_del(Session& session) {
   return run_declared(session, is_one ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
 }
 
-ExitCode kv_touch(Session& session) {
+ExitCode kv_touch(CommandContext& session) {
   return touch(session, fields_given(session, kv::kInfoOf<kv::Touch>));
 }
 
-ExitCode kv_persist(Session& session) {
+ExitCode kv_persist(CommandContext& session) {
   return touch(session, json::object{{"key", session.arguments().words[0]}, {"persist", true}});
 }
 
-ExitCode kv_incr(Session& session) { return increment(session, false); }
-ExitCode kv_decr(Session& session) { return increment(session, true); }
+ExitCode kv_incr(CommandContext& session) { return increment(session, false); }
+ExitCode kv_decr(CommandContext& session) { return increment(session, true); }
 
 // The exit code says whether the tokens were granted, so that a script need not parse the output.
-ExitCode kv_rate_limit(Session& session) {
+ExitCode kv_rate_limit(CommandContext& session) {
   const Result<json::object> fields = fields_given(session, kv::kInfoOf<kv::RateLimit>);
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
@@ -221,7 +223,7 @@ ExitCode kv_rate_limit(Session& session) {
 // ---- many keys ----------------------------------------------------------------------------------
 
 namespace json = boost::json;
-using client::Answer;
+using client::HttpResponse;
 
 namespace {
 
@@ -247,7 +249,7 @@ Result<json::array> items_of_lines(std::string_view text) {
   return items;
 }
 
-Result<json::array> items_to_put(Session& session) {
+Result<json::array> items_to_put(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   if (const std::optional<std::string> file = arguments.value("--file")) {
     if (!arguments.words.empty()) {
@@ -285,21 +287,21 @@ void set_ttl(const std::string& ttl, json::array& items) {
 
 // Formats a key and its value as one line. The bytes are written unchanged, unless the output is a
 // terminal. For a terminal they are escaped, because it would interpret control characters.
-std::string line_of(Session& session, const kv::ResponseItem& item, bool keys_only) {
+std::string line_of(CommandContext& session, const kv::ResponseItem& item, bool keys_only) {
   const auto text = [&session](const std::string& bytes) {
     return session.io().out_is_terminal ? shown(bytes) : bytes;
   };
   return text(std::string(item.key)) + (keys_only ? "" : "\t" + text(value_or_type(item))) + "\n";
 }
 
-auto ask_for(Session& session, bool keys_only) {
+auto ask_for(CommandContext& session, bool keys_only) {
   return ask_about_keys<kv::GetMany>(
       session, {{"keys", key_list(session.arguments().words)}, {"keys_only", keys_only}});
 }
 
 // Builds a scan or delete-range request from the command line. The key prefix may be given with
 // --prefix, or as a positional argument.
-Result<json::object> range_given(const Session& session, const verb::VerbInfo& verb) {
+Result<json::object> range_given(const CommandContext& session, const verb::VerbInfo& verb) {
   const Arguments& arguments = session.arguments();
   const bool has_ends = arguments.has("--start") || arguments.has("--end");
   if (arguments.words.size() + (arguments.has("--prefix") ? 1 : 0) + (has_ends ? 1 : 0) > 1) {
@@ -314,7 +316,7 @@ Result<json::object> range_given(const Session& session, const verb::VerbInfo& v
 
 // Fetches and prints one page, and updates `query` to request the next page. Returns false if there
 // is no next page.
-Result<bool> print_page(Session& session, const verb::VerbInfo& verb, json::object& query,
+Result<bool> print_page(CommandContext& session, const verb::VerbInfo& verb, json::object& query,
                         uint64_t& left) {
   query["limit"] = std::min<uint64_t>(left, limits::kBatchItemsMax);
   const auto page =
@@ -333,7 +335,8 @@ Result<bool> print_page(Session& session, const verb::VerbInfo& verb, json::obje
 
 // Fetches and prints page after page. --limit applies to the total; without it, all keys are
 // printed.
-ExitCode print_pages(Session& session, const verb::VerbInfo& verb, Result<json::object> query) {
+ExitCode print_pages(CommandContext& session, const verb::VerbInfo& verb,
+                     Result<json::object> query) {
   if (!query.ok()) {
     return session.usage_error(query.status().message());
   }
@@ -348,7 +351,7 @@ ExitCode print_pages(Session& session, const verb::VerbInfo& verb, Result<json::
 }
 
 // Prints `count`, the number of affected keys, summed over all requests that a command has sent.
-ExitCode print_count(Session& session, const verb::Verb& verb, uint64_t count) {
+ExitCode print_count(CommandContext& session, const verb::Verb& verb, uint64_t count) {
   const json::object sum = {{"count", count}};
   session.print(session.json() ? json::serialize(sum) + "\n" : summary_text_of(verb, sum));
   return ExitCode::kDone;
@@ -368,7 +371,7 @@ std::string index_line(const kv::IndexesResponse::Index& index) {
 
 // Splits the items into batches within the server's size limits, and sends one request per batch.
 // Each Raft group stores its part of a batch atomically.
-ExitCode kv_put_many(Session& session) {
+ExitCode kv_put_many(CommandContext& session) {
   Result<json::array> items = items_to_put(session);
   if (!items.ok()) {
     return session.fail_input(items.status());
@@ -396,7 +399,7 @@ ExitCode kv_put_many(Session& session) {
                                  std::to_string(items->size()) + " items fit into one request");
     }
     begin = end;
-    const Result<Answer> answer =
+    const Result<HttpResponse> answer =
         session.write({.method = "POST",
                        .target = target_of(session, "/v1/kv:put_many").text(),
                        .body = body + "]}"});
@@ -409,7 +412,7 @@ ExitCode kv_put_many(Session& session) {
   return print_count(session, kv::PutMany::kVerb, count);
 }
 
-ExitCode kv_get_many(Session& session) {
+ExitCode kv_get_many(CommandContext& session) {
   return show(session, ask_for(session, false), [&session](const kv::ItemsResponse& found) {
     std::string lines;
     for (const kv::ResponseItem& item : found.items) {
@@ -421,7 +424,7 @@ ExitCode kv_get_many(Session& session) {
   });
 }
 
-ExitCode kv_exists(Session& session) {
+ExitCode kv_exists(CommandContext& session) {
   const std::vector<std::string>& keys = session.arguments().words;
   const auto found = ask_for(session, true);
   if (!found.ok()) {
@@ -438,17 +441,17 @@ ExitCode kv_exists(Session& session) {
   return all_exist ? ExitCode::kDone : ExitCode::kRefused;
 }
 
-ExitCode kv_scan(Session& session) {
+ExitCode kv_scan(CommandContext& session) {
   return print_pages(session, kv::kInfoOf<kv::Scan>, range_given(session, kv::kInfoOf<kv::Scan>));
 }
 
-ExitCode kv_find(Session& session) {
+ExitCode kv_find(CommandContext& session) {
   return print_pages(session, kv::kInfoOf<kv::Find>, fields_given(session, kv::kInfoOf<kv::Find>));
 }
 
 // Repeats the request until the range is empty. The server deletes a limited number of keys per
 // request, so that other clients are not blocked.
-ExitCode kv_delete_range(Session& session) {
+ExitCode kv_delete_range(CommandContext& session) {
   const verb::VerbInfo& verb = kv::kInfoOf<kv::DeleteRange>;
   const Result<json::object> fields = range_given(session, verb);
   if (!fields.ok()) {
@@ -471,7 +474,7 @@ ExitCode kv_delete_range(Session& session) {
   return print_count(session, verb.verb, count);
 }
 
-ExitCode kv_indexes(Session& session) {
+ExitCode kv_indexes(CommandContext& session) {
   return show(session, ask_about_keys<kv::Indexes>(session, {}), [](const auto& list) {
     std::string lines;
     for (const kv::IndexesResponse::Index& index : list.indexes) {
@@ -484,7 +487,7 @@ ExitCode kv_indexes(Session& session) {
 // ---- transactions and watches -------------------------------------------------------------------
 
 namespace json = boost::json;
-using client::Answer;
+using client::HttpResponse;
 
 namespace {
 
@@ -504,7 +507,7 @@ std::string describe_answers(const json::object& body, bool held) {
 // remembers the last cursor so that the watch can resume.
 class WatchPrinter {
  public:
-  WatchPrinter(Session& session, uint64_t max) : session_(session), left_(max) {}
+  WatchPrinter(CommandContext& session, uint64_t max) : session_(session), left_(max) {}
 
   // Returns false when enough events were printed, or the watch has ended with an error.
   bool handle_chunk(std::string_view piece) {
@@ -561,7 +564,7 @@ class WatchPrinter {
     return text + (type == "put" ? "\t" + value : "") + "\n";
   }
 
-  Session& session_;
+  CommandContext& session_;
   uint64_t left_;
   std::string rest_;
   std::string cursor_;
@@ -571,7 +574,7 @@ class WatchPrinter {
 
 }  // namespace
 
-ExitCode kv_txn(Session& session) {
+ExitCode kv_txn(CommandContext& session) {
   Result<std::string> text = read_value(session, 0);
   if (!text.ok()) {
     return session.fail_input(text.status());
@@ -579,9 +582,10 @@ ExitCode kv_txn(Session& session) {
   if (!parse_json(*text).is_object()) {
     return session.usage_error("the transaction is not a JSON object");
   }
-  const Result<Answer> answer = session.write({.method = "POST",
-                                               .target = target_of(session, "/v1/kv:txn").text(),
-                                               .body = std::move(*text)});
+  const Result<HttpResponse> answer =
+      session.write({.method = "POST",
+                     .target = target_of(session, "/v1/kv:txn").text(),
+                     .body = std::move(*text)});
   const bool held = get_flag(object_of(answer), "held");
   const ExitCode shown =
       show(session, answer, [&](const json::object& body) { return describe_answers(body, held); });
@@ -590,7 +594,7 @@ ExitCode kv_txn(Session& session) {
 
 // If the node fails, the watch resumes on another node from the last cursor. The command gives up
 // if no node accepts the watch within --timeout.
-ExitCode kv_watch(Session& session) {
+ExitCode kv_watch(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
   if (!count.ok() || (!arguments.words.empty() && arguments.has("--prefix"))) {

@@ -13,10 +13,11 @@ namespace quorate::cli {
 
 namespace json = boost::json;
 
-Status each_keyspace(Session& session, const std::function<void(const json::object&)>& take) {
+Status each_keyspace(CommandContext& session,
+                     const std::function<void(const json::object&)>& take) {
   std::string after;
   do {
-    const Result<client::Answer> answer =
+    const Result<client::HttpResponse> answer =
         session.call({.target = "/v1/keyspaces?after=" + percent_encode(after)});
     RETURN_IF_ERROR(answer);
     const json::object page = object_of(answer);
@@ -91,7 +92,7 @@ Status put_settings_update(const Arguments& arguments, json::object& body) {
   return Status::success();
 }
 
-ExitCode create(Session& session) {
+ExitCode create(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   json::object body = {{"name", arguments.words[0]}};
   if (const Status status = put_settings_update(arguments, body); !status.ok()) {
@@ -107,7 +108,7 @@ ExitCode create(Session& session) {
   return show(session, post(session, "/v1/keyspaces", body), describe);
 }
 
-ExitCode change(Session& session) {
+ExitCode change(CommandContext& session) {
   json::object body;
   const Status status = put_settings_update(session.arguments(), body);
   if (!status.ok() || body.empty()) {
@@ -121,19 +122,19 @@ ExitCode change(Session& session) {
               describe);
 }
 
-ExitCode status(Session& session) {
+ExitCode status(CommandContext& session) {
   return show(session, session.call({.target = target_of_name(session.arguments().words[0])}),
               describe);
 }
 
-ExitCode drop(Session& session) {
+ExitCode drop(CommandContext& session) {
   return show(
       session,
       session.write({.method = "DELETE", .target = target_of_name(session.arguments().words[0])}),
       [](const json::object&) { return std::string("dropped\n"); });
 }
 
-ExitCode list(Session& session) {
+ExitCode list(CommandContext& session) {
   std::vector<std::vector<std::string>> rows = {
       {"NAME", "STATE", "PARTITIONS", "KEYS MAX", "BYTES MAX", "COMPRESSED FROM"}};
   const Status status = each_keyspace(session, [&](const json::object& keyspace) {
@@ -155,17 +156,18 @@ ExitCode list(Session& session) {
   return ExitCode::kDone;
 }
 
-constexpr Flag kKeysMax = {"--keys-max", "N", "maximum number of keys, or 'none'"};
-constexpr Flag kBytesMax = {"--bytes-max", "N", "maximum total size of keys and values, or 'none'"};
-constexpr Flag kCompressAbove = {
+constexpr FlagSpec kKeysMax = {"--keys-max", "N", "maximum number of keys, or 'none'"};
+constexpr FlagSpec kBytesMax = {"--bytes-max", "N",
+                                "maximum total size of keys and values, or 'none'"};
+constexpr FlagSpec kCompressAbove = {
     "--compress-above", "BYTES",
     "compress values of at least this size, or 'none' (default: 1024)"};
-constexpr Flag kCreateFlags[] = {
+constexpr FlagSpec kCreateFlags[] = {
     {"--partitions", "N", "number of Raft groups to spread the keys over (default: 1)"},
     kKeysMax,
     kBytesMax,
     kCompressAbove};
-constexpr Flag kChangeFlags[] = {kKeysMax, kBytesMax, kCompressAbove};
+constexpr FlagSpec kChangeFlags[] = {kKeysMax, kBytesMax, kCompressAbove};
 
 const Command kKeyspaceCommands[] = {
     {"create", "NAME", "Create a keyspace.",
@@ -212,7 +214,7 @@ const Command kKeyspaceCommands[] = {
 
 std::span<const Command> keyspace_commands() { return kKeyspaceCommands; }
 
-ExitCode keyspace_main(const std::vector<std::string>& words, Io& io) {
+ExitCode keyspace_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_command("keyspace", "Keyspaces: named sets of keys with their own quota.",
                      kKeyspaceCommands, words, io);
 }

@@ -37,7 +37,7 @@ std::string socket_problem() {
 
 }  // namespace
 
-Result<ReplyTree> Peer::ask(const Strings& command) {
+Result<ReplyTree> RedisEndpoint::ask(const Strings& command) {
   Result<std::vector<ReplyTree>> replies = run({command});
   RETURN_IF_ERROR(replies);
   if (replies->front().is_error()) {
@@ -47,27 +47,27 @@ Result<ReplyTree> Peer::ask(const Strings& command) {
 }
 
 void append_resp(const Strings& command, std::string& out) {
-  redis::Reply words(out, 2);
+  redis::ReplyWriter words(out, 2);
   words.array(command.size());
   for (const std::string& word : command) {
     words.bulk(word);
   }
 }
 
-Result<std::vector<ReplyTree>> KeyspacePeer::run(const std::vector<Strings>& commands) {
+Result<std::vector<ReplyTree>> KeyspaceEndpoint::run(const std::vector<Strings>& commands) {
   UrlBuilder target("/v1/kv:commands");
   pass_read_flags(session_, target).add("keyspace", keyspace_);
   std::vector<ReplyTree> replies(commands.size());
   std::vector<size_t> left(commands.size());
   std::iota(left.begin(), left.end(), 0);
   while (!left.empty()) {
-    client::Call call{.method = "POST",
-                      .target = target.text(),
-                      .headers = {{"Content-Type", "application/octet-stream"}}};
+    client::HttpRequest call{.method = "POST",
+                             .target = target.text(),
+                             .headers = {{"Content-Type", "application/octet-stream"}}};
     for (const size_t at : left) {
       append_resp(commands[at], call.body);
     }
-    const Result<client::Answer> answer = session_.write(std::move(call));
+    const Result<client::HttpResponse> answer = session_.write(std::move(call));
     RETURN_IF_ERROR(answer);
     std::string_view bytes = answer->body;
     for (const size_t at : std::exchange(left, {})) {
@@ -116,9 +116,9 @@ Result<RedisUrl> RedisUrl::parse(std::string_view text) {
   return url;
 }
 
-void RedisPeer::ConnectionCloser::operator()(BIO* socket) const { BIO_free_all(socket); }
+void RedisServerEndpoint::ConnectionCloser::operator()(BIO* socket) const { BIO_free_all(socket); }
 
-Status RedisPeer::connect(const RedisUrl& url, const std::string& authority) {
+Status RedisServerEndpoint::connect(const RedisUrl& url, const std::string& authority) {
   (void)std::signal(SIGPIPE, SIG_IGN);
   name_ = url.host + ":" + url.port;
   socket_.reset(BIO_new_connect(name_.c_str()));
@@ -148,7 +148,7 @@ Status RedisPeer::connect(const RedisUrl& url, const std::string& authority) {
   return status;
 }
 
-bool RedisPeer::connect_locally(const std::string& path) {
+bool RedisServerEndpoint::connect_locally(const std::string& path) {
   (void)std::signal(SIGPIPE, SIG_IGN);
   name_ = "the server for the RDB file";
   sockaddr_un address{.sun_family = AF_UNIX, .sun_path = {}};
@@ -158,7 +158,7 @@ bool RedisPeer::connect_locally(const std::string& path) {
   return ::connect(descriptor, reinterpret_cast<const sockaddr*>(&address), sizeof(address)) == 0;
 }
 
-Status RedisPeer::add_tls(const std::string& host, const std::string& authority) {
+Status RedisServerEndpoint::add_tls(const std::string& host, const std::string& authority) {
   const std::unique_ptr<SSL_CTX, void (*)(SSL_CTX*)> context(SSL_CTX_new(TLS_client_method()),
                                                              SSL_CTX_free);
   ASSERT(context != nullptr);
@@ -180,7 +180,7 @@ Status RedisPeer::add_tls(const std::string& host, const std::string& authority)
   return Status::success();
 }
 
-bool RedisPeer::next_part(redis::ReplyElement& element) {
+bool RedisServerEndpoint::next_part(redis::ReplyElement& element) {
   for (;;) {
     std::string_view rest = std::string_view(received_).substr(taken_);
     if (!rest.empty() && std::string_view("+-:$*").find(rest.front()) == std::string_view::npos) {
@@ -203,7 +203,7 @@ bool RedisPeer::next_part(redis::ReplyElement& element) {
 
 // Sends all commands before it reads any reply. That cannot deadlock, because Redis keeps reading
 // commands while their replies wait in its output buffer.
-Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& commands) {
+Result<std::vector<ReplyTree>> RedisServerEndpoint::run(const std::vector<Strings>& commands) {
   std::string bytes;
   for (const Strings& command : commands) {
     append_resp(command, bytes);
@@ -225,7 +225,7 @@ Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& comman
   return replies;
 }
 
-Status RedisPeer::receive(ReplyTree& reply) {
+Status RedisServerEndpoint::receive(ReplyTree& reply) {
   reply = {};
   if (!kv::read_reply([this](redis::ReplyElement& element) { return next_part(element); }, reply)) {
     return Status(Code::kUnavailable,
@@ -234,11 +234,11 @@ Status RedisPeer::receive(ReplyTree& reply) {
   return Status::success();
 }
 
-// ---- RedisChanges ------------------------------------------------------------------------------
+// ---- RedisChangeTracker -------------------------------------------------------------------------
 
 // Turns on CLIENT TRACKING. In RESP2, invalidations only arrive as Pub/Sub messages, so the
 // connection names itself as the REDIRECT target, and subscribes.
-Status RedisChanges::start(const RedisUrl& url, const std::string& authority) {
+Status RedisChangeTracker::start(const RedisUrl& url, const std::string& authority) {
   RETURN_IF_ERROR(peer_.connect(url, authority));
   const Result<ReplyTree> id = peer_.ask({"CLIENT", "ID"});
   RETURN_IF_ERROR(id);
@@ -249,7 +249,7 @@ Status RedisChanges::start(const RedisUrl& url, const std::string& authority) {
 // Reads all pending invalidations, using the reply to a PING as the end marker. This takes two
 // PINGs, because Redis sends broadcast invalidations at the end of an event loop iteration,
 // possibly after its reply to the first.
-Status RedisChanges::poll() {
+Status RedisChangeTracker::poll() {
   for (int ping = 0; ping < 2; ++ping) {
     Result<std::vector<ReplyTree>> replies = peer_.run({{"PING"}});
     RETURN_IF_ERROR(replies);
@@ -268,9 +268,9 @@ Status RedisChanges::poll() {
   return Status::success();
 }
 
-// ---- RdbServer ---------------------------------------------------------------------------------
+// ---- RdbLoaderProcess ---------------------------------------------------------------------------
 
-RdbServer::~RdbServer() {
+RdbLoaderProcess::~RdbLoaderProcess() {
   if (process_ > 0) {
     (void)::kill(process_, SIGKILL);
     (void)::waitpid(process_, nullptr, 0);
@@ -280,7 +280,7 @@ RdbServer::~RdbServer() {
   }
 }
 
-bool RdbServer::is_rdb(const std::string& path) {
+bool RdbLoaderProcess::is_rdb(const std::string& path) {
   std::string start(6, ' ');
   if (std::error_code ignored; std::filesystem::is_regular_file(path, ignored)) {
     std::ifstream(path, std::ios::binary).read(start.data(), std::ssize(start));
@@ -289,7 +289,7 @@ bool RdbServer::is_rdb(const std::string& path) {
 }
 
 // Tries both redis-server and valkey-server, because neither can load the other's newer RDB files.
-Status RdbServer::start(const std::string& path, RedisPeer& peer) {
+Status RdbLoaderProcess::start(const std::string& path, RedisServerEndpoint& peer) {
   std::error_code error;
   std::string directory = (std::filesystem::temp_directory_path(error) / "quorate-XXXXXX").string();
   if (error || ::mkdtemp(directory.data()) == nullptr) {
@@ -315,7 +315,7 @@ Status RdbServer::start(const std::string& path, RedisPeer& peer) {
                     "is at least as new as the one that wrote it.");
 }
 
-Status RdbServer::try_program(const std::string& program, RedisPeer& peer) {
+Status RdbLoaderProcess::try_program(const std::string& program, RedisServerEndpoint& peer) {
   constexpr int kNotInstalled = 127;
   const std::string log = directory_ + "/" + program + ".log";
   const std::string socket = directory_ + "/socket";

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Peer: a connection to a Redis server or to a Quorate keyspace, on which the CLI runs Redis
-// commands. Import and export use it as the source or the target of a copy.
+// RedisEndpoint: a connection to a Redis server or to a Quorate keyspace, on which the CLI runs
+// Redis commands. Import and export use it as the source or the target of a copy.
 #pragma once
 
 #include <memory>
@@ -9,7 +9,7 @@
 #include <string>
 #include <vector>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 #include "kv/api/elements.h"
 
 struct bio_st;
@@ -19,9 +19,9 @@ namespace quorate::cli {
 using kv::ReplyTree;
 using kv::Strings;
 
-class Peer {
+class RedisEndpoint {
  public:
-  virtual ~Peer() = default;
+  virtual ~RedisEndpoint() = default;
   // Returns one reply per command, including error replies. Commands on the same key run in order.
   [[nodiscard]] virtual Result<std::vector<ReplyTree>> run(
       const std::vector<Strings>& commands) = 0;
@@ -32,14 +32,14 @@ class Peer {
 void append_resp(const Strings& command, std::string& out);
 
 // Runs the commands in a keyspace of a Quorate cluster, through POST /v1/kv:commands.
-class KeyspacePeer final : public Peer {
+class KeyspaceEndpoint final : public RedisEndpoint {
  public:
-  KeyspacePeer(Session& session, std::string keyspace)
+  KeyspaceEndpoint(CommandContext& session, std::string keyspace)
       : session_(session), keyspace_(std::move(keyspace)) {}
   [[nodiscard]] Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override;
 
  private:
-  Session& session_;
+  CommandContext& session_;
   const std::string keyspace_;
 };
 
@@ -56,7 +56,7 @@ struct RedisUrl {
   [[nodiscard]] static Result<RedisUrl> parse(std::string_view text);
 };
 
-class RedisPeer final : public Peer {
+class RedisServerEndpoint final : public RedisEndpoint {
  public:
   // Connects and authenticates, but does not select the URL's database. `authority` is a PEM file
   // with the CA certificates to trust; if it is empty, the system's certificates are used.
@@ -82,7 +82,7 @@ class RedisPeer final : public Peer {
 
 // Reports the keys that change on a Redis server, using CLIENT TRACKING in broadcast mode. Redis
 // does not say in which database a key has changed, and does not report changes of consumer groups.
-class RedisChanges {
+class RedisChangeTracker {
  public:
   [[nodiscard]] Status start(const RedisUrl& url, const std::string& authority);
   // Reads the invalidations that Redis has sent so far into `keys` and `has_flushed`. Call it
@@ -93,25 +93,25 @@ class RedisChanges {
   bool has_flushed = false;  // a database was flushed, so any key may be gone
 
  private:
-  RedisPeer peer_;
+  RedisServerEndpoint peer_;
 };
 
 // Runs the locally installed redis-server or valkey-server in order to read an RDB file. That
 // server listens only on a Unix socket in a private directory, and never modifies the RDB file.
-class RdbServer {
+class RdbLoaderProcess {
  public:
-  RdbServer() = default;
-  RdbServer(const RdbServer&) = delete;
-  RdbServer& operator=(const RdbServer&) = delete;
-  ~RdbServer();
+  RdbLoaderProcess() = default;
+  RdbLoaderProcess(const RdbLoaderProcess&) = delete;
+  RdbLoaderProcess& operator=(const RdbLoaderProcess&) = delete;
+  ~RdbLoaderProcess();
 
   // True if the path is a regular file that begins like an RDB file.
   [[nodiscard]] static bool is_rdb(const std::string& path);
   // Starts the server, connects `peer` to it, and waits until the RDB file `path` is loaded.
-  [[nodiscard]] Status start(const std::string& path, RedisPeer& peer);
+  [[nodiscard]] Status start(const std::string& path, RedisServerEndpoint& peer);
 
  private:
-  [[nodiscard]] Status try_program(const std::string& program, RedisPeer& peer);
+  [[nodiscard]] Status try_program(const std::string& program, RedisServerEndpoint& peer);
 
   std::string directory_;
   int process_ = 0;

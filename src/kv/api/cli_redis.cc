@@ -66,11 +66,11 @@ class KeyRecordingSink final : public KeySink {
 };
 
 // Copies the keys of a Redis server, and verifies the copy. With --follow, each key is in one of
-// three states: verified since its last change, changed (RedisChanges::keys), or failed
+// three states: verified since its last change, changed (RedisChangeTracker::keys), or failed
 // (Database::failures). So the final check need not read the verified keys again.
 class RedisImport {
  public:
-  explicit RedisImport(Session& session)
+  explicit RedisImport(CommandContext& session)
       : session_(session),
         follows_(session.arguments().has("--follow")),
         mirrors_(session.arguments().has("--mirror")),
@@ -164,7 +164,7 @@ class RedisImport {
   // source. So this writes a probe key to the target, and checks whether it appears in the source.
   Status check_distinct(const Database& database) {
     const std::string probe = "quorate-import-probe:" + std::to_string(std::random_device()());
-    KeyspacePeer target(session_, database.keyspace);
+    KeyspaceEndpoint target(session_, database.keyspace);
     RETURN_IF_ERROR(select(database));
     RETURN_IF_ERROR(target.ask({"SET", probe, "", "EX", "600"}));
     const Result<ReplyTree> found = source_.ask({"EXISTS", probe});
@@ -301,7 +301,7 @@ class RedisImport {
   [[nodiscard]] bool deletes() const { return mirrors_ || follows_; }
 
   Status copy_functions(bool overwrites) {
-    KeyspacePeer target(session_, databases_.front().keyspace);
+    KeyspaceEndpoint target(session_, databases_.front().keyspace);
     const auto theirs = libraries_of(source_);
     const auto ours = libraries_of(target);
     RETURN_IF_ERROR(theirs);
@@ -365,7 +365,7 @@ class RedisImport {
   }
 
   Result<Failures> copy(Database& database, Keys keys) {
-    KeyspacePeer target(session_, database.keyspace);
+    KeyspaceEndpoint target(session_, database.keyspace);
     KeyWriter writer(target);
     KeyRecordingSink sink(writer);
     RETURN_IF_ERROR(read_keys(source_, database.is_in_source ? keys : Keys(), sink));
@@ -401,7 +401,7 @@ class RedisImport {
       }
       return found;
     }
-    KeyspacePeer target(session_, database.keyspace);
+    KeyspaceEndpoint target(session_, database.keyspace);
     const Result<Failures> first = compare_keys(source_, target, keys);
     RETURN_IF_ERROR(first);
     Strings again;
@@ -537,7 +537,7 @@ class RedisImport {
   // scan if the key counts are equal.
   Status list_unmatched(Database& database) {
     RETURN_IF_ERROR(select(database));
-    const Result<client::Answer> stats =
+    const Result<client::HttpResponse> stats =
         session_.call({.target = "/v1/kv:stats?keyspace=" + percent_encode(database.keyspace)});
     RETURN_IF_ERROR(stats);
     const Result<ReplyTree> size = source_.ask({"DBSIZE"});
@@ -620,13 +620,13 @@ class RedisImport {
     }
   }
 
-  Session& session_;
+  CommandContext& session_;
   const bool follows_;
   const bool mirrors_;
   const bool overwrites_;
-  RdbServer file_server_;
-  RedisPeer source_;
-  RedisChanges changes_;
+  RdbLoaderProcess file_server_;
+  RedisServerEndpoint source_;
+  RedisChangeTracker changes_;
   bool covers_server_ = false;  // the URL names no database
   bool is_from_quorate_ = false;
   std::bitset<kSlots> slots_;  // the hash slots that the source owns
@@ -637,9 +637,9 @@ class RedisImport {
 
 // ---- export ------------------------------------------------------------------------------------
 
-class RespExport final : public KeySink {
+class RespExportSink final : public KeySink {
  public:
-  explicit RespExport(const ExportOutput& output) : output_(output) {}
+  explicit RespExportSink(const ExportOutput& output) : output_(output) {}
   Status add_command(const std::string&, Strings command) override {
     std::string bytes;
     append_resp(command, bytes);
@@ -652,7 +652,7 @@ class RespExport final : public KeySink {
 
 }  // namespace
 
-ExitCode kv_import_redis(Session& session) {
+ExitCode kv_import_redis(CommandContext& session) {
   const std::string& source = session.arguments().words[0];
   std::optional<RedisUrl> url;
   if (source.starts_with("redis://") || source.starts_with("rediss://")) {
@@ -673,10 +673,10 @@ ExitCode kv_import_redis(Session& session) {
     session.tell_done("copied", import.copied);
     return session.fail(status);
   }
-  const json::object said = {{"copied", import.copied},
-                             {"deleted", import.deleted},
-                             {"libraries", import.libraries},
-                             {"failed", import.failed}};
+  const json::object summary_json = {{"copied", import.copied},
+                                     {"deleted", import.deleted},
+                                     {"libraries", import.libraries},
+                                     {"failed", import.failed}};
   std::string text = std::to_string(import.copied) + " keys";
   if (import.libraries != 0) {
     text += " and " + std::to_string(import.libraries) + " libraries";
@@ -686,7 +686,7 @@ ExitCode kv_import_redis(Session& session) {
     text += ", " + std::to_string(import.deleted) + " deleted";
   }
   if (session.json()) {
-    session.print(json::serialize(said) + "\n");
+    session.print(json::serialize(summary_json) + "\n");
   } else if (import.failed == 0) {
     session.print("ok, " + text + "; both sides are the same\n");
   } else {
@@ -698,11 +698,11 @@ ExitCode kv_import_redis(Session& session) {
 // Exports all 16 Redis databases of a keyspace as Redis commands. --keyspace can also select a
 // single database: "shop:db3" is database 3 of the keyspace "shop", and "default" is database 0 of
 // the default keyspace.
-Status export_resp(Session& session, const ExportOutput& output, uint64_t& exported) {
+Status export_resp(CommandContext& session, const ExportOutput& output, uint64_t& exported) {
   const std::optional<std::string> only = session.arguments().value("--keyspace");
-  RespExport sink(output);
+  RespExportSink sink(output);
   if (!session.arguments().has("--prefix")) {
-    KeyspacePeer home(session, only.value_or(name_of_database(0)));
+    KeyspaceEndpoint home(session, only.value_or(name_of_database(0)));
     const auto libraries = libraries_of(home);
     RETURN_IF_ERROR(libraries);
     for (const auto& [name, code] : *libraries) {
@@ -713,7 +713,7 @@ Status export_resp(Session& session, const ExportOutput& output, uint64_t& expor
       only.has_value() && (*only == kv::kDefaultKeyspace || kv::database_named(*only) != 0);
   for (uint32_t number = 0; number < (is_one ? 1 : redis::kDatabases); ++number) {
     const std::string keyspace = name_of_database(number, only.value_or(name_of_database(0)));
-    KeyspacePeer source(session, keyspace);
+    KeyspaceEndpoint source(session, keyspace);
     bool is_selected = number == 0;
     const auto write_page = [&](const json::array& items) {
       Strings keys;

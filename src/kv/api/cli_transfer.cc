@@ -19,7 +19,7 @@
 namespace quorate::cli {
 
 namespace json = boost::json;
-using client::Answer;
+using client::HttpResponse;
 
 namespace {
 
@@ -40,7 +40,7 @@ std::string exported_line(const json::object& item) {
 
 // Fails if one of the Redis databases 1 to 15 has keys to export. A JSON line does not name its
 // database, so an export covers only one database, and would silently miss those keys.
-Status check_other_databases(Session& session) {
+Status check_other_databases(CommandContext& session) {
   for (uint32_t db = 1; db < redis::kDatabases; ++db) {
     const std::string name = kv::name_of_database(db);
     RETURN_IF_ERROR(each_page_of(session, name, true, [&](const json::array& items) {
@@ -56,7 +56,7 @@ Status check_other_databases(Session& session) {
   return Status::success();
 }
 
-Status export_json(Session& session, const ExportOutput& output, uint64_t& exported) {
+Status export_json(CommandContext& session, const ExportOutput& output, uint64_t& exported) {
   if (!session.arguments().has("--keyspace")) {
     RETURN_IF_ERROR(check_other_databases(session));
   }
@@ -170,7 +170,7 @@ Status import_lines(LineReader& lines, BatchUploader& upload) {
 
 }  // namespace
 
-Status each_page_of(Session& session, const std::string& keyspace, bool keys_only,
+Status each_page_of(CommandContext& session, const std::string& keyspace, bool keys_only,
                     const std::function<Status(const json::array&)>& take) {
   UrlBuilder target("/v1/kv:scan");
   pass_read_flags(session, keyspace.empty() ? target : target.add("keyspace", keyspace));
@@ -179,7 +179,7 @@ Status each_page_of(Session& session, const std::string& keyspace, bool keys_onl
     json::object query = {{"limit", kPageItems}, {"keys_only", keys_only}};
     put_bytes(query, "prefix", session.arguments().value("--prefix").value_or(""));
     put_bytes(query, "resume", after);
-    const Result<Answer> answer = session.call(
+    const Result<HttpResponse> answer = session.call(
         {.method = "POST", .target = target.text(), .body = json::serialize(query), .reads = true});
     RETURN_IF_ERROR(answer);
     const json::object page = object_of(answer);
@@ -192,14 +192,15 @@ Status each_page_of(Session& session, const std::string& keyspace, bool keys_onl
   return Status::success();
 }
 
-ExitCode kv_export(Session& session) {
+ExitCode kv_export(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const std::string format = arguments.value("--format").value_or("json");
   if (format != "json" && format != "resp") {
     return session.usage_error("--format must be json or resp");
   }
   const bool to_file = !arguments.words.empty() && arguments.words[0] != "-";
-  Result<NewFile> file = to_file ? NewFile::open(arguments.words[0]) : Result<NewFile>(NewFile());
+  Result<AtomicFileWriter> file = to_file ? AtomicFileWriter::open(arguments.words[0])
+                                          : Result<AtomicFileWriter>(AtomicFileWriter());
   if (!file.ok()) {
     return session.fail(file.status());
   }
@@ -228,11 +229,11 @@ ExitCode kv_export(Session& session) {
   return ExitCode::kDone;
 }
 
-ExitCode kv_import(Session& session) {
+ExitCode kv_import(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const std::string source = arguments.words.empty() ? "-" : arguments.words[0];
   if (source.starts_with("redis://") || source.starts_with("rediss://") ||
-      RdbServer::is_rdb(source)) {
+      RdbLoaderProcess::is_rdb(source)) {
     return kv_import_redis(session);
   }
   for (const std::string flag : {"--force", "--mirror", "--follow", "--redis-authority"}) {

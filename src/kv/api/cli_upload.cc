@@ -32,7 +32,8 @@ uint64_t now_millis() {
       std::chrono::duration_cast<std::chrono::milliseconds>(since).count());
 }
 
-BatchUploader::BatchUploader(Session& session, std::string keyspace, std::optional<uint64_t> then)
+BatchUploader::BatchUploader(CommandContext& session, std::string keyspace,
+                             std::optional<uint64_t> then)
     : session_(session), keyspace_(std::move(keyspace)), then_(then) {}
 
 std::string BatchUploader::target(std::string path) const {
@@ -96,7 +97,7 @@ Status BatchUploader::send_items() {
   if (items_count_ == 0) {
     return Status::success();
   }
-  const Result<client::Answer> answer =
+  const Result<client::HttpResponse> answer =
       session_.write({.method = "POST",
                       .target = target("/v1/kv:put_many"),
                       .body = "{\"items\":[" + std::exchange(items_, {}) + "]}"});

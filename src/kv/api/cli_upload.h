@@ -9,7 +9,7 @@
 #include <set>
 #include <string>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
@@ -20,7 +20,7 @@ class BatchUploader {
  public:
   // By default, keys keep their absolute expiry times. If `then` (Unix milliseconds) is set, their
   // TTLs resume from that moment: a key that had 10 s left at `then` expires 10 s from now.
-  BatchUploader(Session& session, std::string keyspace, std::optional<uint64_t> then = {});
+  BatchUploader(CommandContext& session, std::string keyspace, std::optional<uint64_t> then = {});
 
   // Adds a write, {"key","value"}, or a deletion, {"key","gone":true}. A write may also have
   // "expires_at_ms" or "ttl". Binary data goes into "key_base64" and "value_base64". An entry that
@@ -37,7 +37,7 @@ class BatchUploader {
   [[nodiscard]] Status send_gone();
   [[nodiscard]] std::string target(std::string path) const;
 
-  Session& session_;
+  CommandContext& session_;
   const std::string keyspace_;
   const std::optional<uint64_t> then_;
   std::string items_;  // the current batch, separated by commas

@@ -17,7 +17,7 @@ namespace {
 constexpr uint32_t kKeyspacesShownMax = 1'000;
 
 // Returns the ids of the keyspaces by name, from this node's copy of the catalogue, which may lag.
-std::map<std::string, kv::KeyspaceId> keyspaces_in(const LocalRead& catalogue) {
+std::map<std::string, kv::KeyspaceId> keyspaces_in(const LocalReadView& catalogue) {
   std::map<std::string, kv::KeyspaceId> ids = {{std::string(kv::kDefaultKeyspace), {}}};
   const auto* const state = typed<meta::State>(catalogue.machine);
   if (state == nullptr) {
@@ -36,9 +36,9 @@ std::map<std::string, kv::KeyspaceId> keyspaces_in(const LocalRead& catalogue) {
 
 void report_keyspaces(const LedMachines& led, Metrics& metrics) {
   for (const auto& [name, id] : keyspaces_in(led.catalogue)) {
-    kv::Usage sum;
-    for (const LocalRead& here : led.machines) {
-      const kv::Usage usage = typed<kv::State>(here.machine)->usage(id);
+    kv::KeyspaceUsage sum;
+    for (const LocalReadView& here : led.machines) {
+      const kv::KeyspaceUsage usage = typed<kv::State>(here.machine)->usage(id);
       sum.keys += usage.keys;
       sum.bytes += usage.bytes;
       sum.saved_bytes += usage.saved_bytes;
@@ -71,8 +71,8 @@ ServiceInfo describe_kv() {
                 return host<kv::State>(kv::State::Options{.make_interpreter = redis::make_lua});
               },
           .report_objects = report_keyspaces,
-          .live = [](const AnyMachine& machine, Stamp) -> LiveView {
-            const kv::Usage usage = typed<kv::State>(&machine)->usage();
+          .live = [](const AnyMachine& machine, Stamp) -> ConsoleSummary {
+            const kv::KeyspaceUsage usage = typed<kv::State>(&machine)->usage();
             return {{{"keys", usage.keys}, {"bytes", usage.bytes}}};
           }};
 }

@@ -64,9 +64,9 @@ std::optional<redis::Type> type_named(std::string_view name) {
   return static_cast<redis::Type>(at - redis::kTypeNames.begin());
 }
 
-std::optional<EntryId> parse_entry_id(std::string_view text) {
+std::optional<StreamEntryId> parse_entry_id(std::string_view text) {
   const size_t dash = text.find('-');
-  EntryId id;
+  StreamEntryId id;
   const bool is_id = dash != std::string_view::npos && read_whole(text.substr(0, dash), id.first) &&
                      read_whole(text.substr(dash + 1), id.second);
   if (!is_id) {
@@ -76,7 +76,7 @@ std::optional<EntryId> parse_entry_id(std::string_view text) {
 }
 
 std::string entry_id_behind(std::string_view text) {
-  std::optional<EntryId> id = parse_entry_id(text);
+  std::optional<StreamEntryId> id = parse_entry_id(text);
   if (!id.has_value() || (++id->second == 0 && ++id->first == 0)) {
     return {};
   }

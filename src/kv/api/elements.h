@@ -40,8 +40,8 @@ struct ReplyTree {
 
 [[nodiscard]] std::optional<redis::Type> type_named(std::string_view name);
 
-using EntryId = std::pair<uint64_t, uint64_t>;
-[[nodiscard]] std::optional<EntryId> parse_entry_id(std::string_view text);
+using StreamEntryId = std::pair<uint64_t, uint64_t>;
+[[nodiscard]] std::optional<StreamEntryId> parse_entry_id(std::string_view text);
 // Returns the smallest stream entry id after the id `text`, or an empty string if there is none.
 [[nodiscard]] std::string entry_id_behind(std::string_view text);
 

@@ -36,13 +36,13 @@ void add_item_headers(const kv::Item& item, Response& response);
 
 // Builds a response whose body is a JSON object. The methods are noinline to keep the binary small:
 // inlining would copy them into the handler of every route.
-class JsonResponse {
+class JsonResponseBuilder {
  public:
-  [[gnu::noinline]] JsonResponse() {
+  [[gnu::noinline]] JsonResponseBuilder() {
     response_.body.reserve(64);  // enough for most writes
     json_.begin_object();
   }
-  [[gnu::noinline]] ~JsonResponse() = default;
+  [[gnu::noinline]] ~JsonResponseBuilder() = default;
 
   [[nodiscard]] JsonWriter& json() { return json_; }
   [[gnu::noinline]] void send(const Responder& responder, const state::AnswerOrigin& origin) {
@@ -62,7 +62,7 @@ class KeyHandlers {
   explicit KeyHandlers(const KvDependencies& parts)
       : api_(parts.api),
         clock_(parts.clock),
-        watches_(std::make_shared<KeyWatches>(parts.api, parts.clock, parts.timer)),
+        watches_(std::make_shared<HttpKeyWatches>(parts.api, parts.clock, parts.timer)),
         pending_(parts.pending) {}
 
   // The generic handler: reads the command or query V from the request, and runs it. `kCall` is the
@@ -95,8 +95,8 @@ class KeyHandlers {
 
   kv::Api& api_;
   const env::Clock& clock_;
-  std::shared_ptr<KeyWatches> watches_;
-  const std::shared_ptr<PendingRuns> pending_;
+  std::shared_ptr<HttpKeyWatches> watches_;
+  const std::shared_ptr<PendingRedisBatches> pending_;
 };
 
 template <class T, class Write>
@@ -107,7 +107,7 @@ auto KeyHandlers::answer(const Responder& responder, Write write) const {
       fail_from(responder, fields.status(), origin);
       return;
     }
-    JsonResponse response;
+    JsonResponseBuilder response;
     write(*fields, response.json(), clock_.wall());
     response.send(responder, origin);
   };
@@ -152,9 +152,9 @@ auto read_options_of(const Request& request) {
 // Parses a command or query from the query string or the JSON body, and owns the memory that the
 // result points into. The methods are noinline to keep the binary small: inlining would copy them
 // into the handler of every route.
-class VerbReader {
+class VerbParser {
  public:
-  [[gnu::noinline]] VerbReader(const KeyspaceRequest& asked, bool has_json_body)
+  [[gnu::noinline]] VerbParser(const KeyspaceRequest& asked, bool has_json_body)
       : keyspace_(asked.keyspace),
         query_(asked.request, texts_),
         json_(body_, texts_, asked.request.body) {
@@ -167,7 +167,7 @@ class VerbReader {
       source_ = &json_;
     }
   }
-  [[gnu::noinline]] ~VerbReader() = default;
+  [[gnu::noinline]] ~VerbParser() = default;
 
   template <class V>
   [[nodiscard]] V read() {
@@ -186,8 +186,8 @@ class VerbReader {
   boost::json::object body_;
   Status parse_status_;
   kv::StringArena texts_;
-  KvQuery query_;
-  KvBody json_;
+  QueryStringFields query_;
+  JsonBodyFields json_;
   verb::FieldSource* source_ = &query_;
 };
 
@@ -208,7 +208,7 @@ template <class V, auto kCall>
 Status KeyHandlers::declared(const KeyspaceRequest& asked, const Responder& responder) {
   const auto options = read_options_of<V>(asked.request);
   RETURN_IF_ERROR(options);
-  VerbReader reader(asked, kv::has_json_body(V::kVerb));
+  VerbParser reader(asked, kv::has_json_body(V::kVerb));
   V verb = reader.read<V>();
   RETURN_IF_ERROR(reader.finish());
   if constexpr (requires { verb.condition; }) {
@@ -259,53 +259,56 @@ constexpr KvRoute declared(KvRun run = &KeyHandlers::declared<V, kCall>) {
 constexpr std::string_view kKvGroup = "Keys and values";
 constexpr std::string_view kSameForBytes = "Base64 form of the parameter, for binary data.";
 
-constexpr Parameter kKeyspace = {"keyspace", ParameterIn::kQuery, "string",
-                                 "The keyspace to use. You can also set it with the "
-                                 "Quorate-Keyspace header. Default: 'default'."};
-constexpr Parameter kFence = {"fence", ParameterIn::kQuery, "string",
-                              "A fencing token, as LOCK=TOKEN. The write is rejected if a later "
-                              "holder of the lock has already written to the same Raft group and "
-                              "keyspace. You can also use the Quorate-Fence header."};
-constexpr Parameter kFenceDomain = {"fence_domain", ParameterIn::kQuery, "integer",
-                                    "The domain of the lock named in 'fence'. Default: 0."};
-constexpr Parameter kConsistency = {"consistency", ParameterIn::kQuery, "string",
-                                    "linearizable (default), follower, bounded, eventual."};
-constexpr Parameter kBound = {"bound", ParameterIn::kQuery, "string",
-                              "Maximum staleness for consistency=bounded, such as 100ms."};
-constexpr Parameter kIfMatch = {"If-Match", ParameterIn::kHeader, "string",
-                                "Write only if the key has this ETag. With *, only if it exists."};
-constexpr Parameter kIfNoneMatch = {"If-None-Match", ParameterIn::kHeader, "string",
-                                    "With *, write only if the key does not exist."};
+constexpr ParameterDoc kKeyspace = {"keyspace", ParameterLocation::kQuery, "string",
+                                    "The keyspace to use. You can also set it with the "
+                                    "Quorate-Keyspace header. Default: 'default'."};
+constexpr ParameterDoc kFence = {
+    "fence", ParameterLocation::kQuery, "string",
+    "A fencing token, as LOCK=TOKEN. The write is rejected if a later "
+    "holder of the lock has already written to the same Raft group and "
+    "keyspace. You can also use the Quorate-Fence header."};
+constexpr ParameterDoc kFenceDomain = {"fence_domain", ParameterLocation::kQuery, "integer",
+                                       "The domain of the lock named in 'fence'. Default: 0."};
+constexpr ParameterDoc kConsistency = {"consistency", ParameterLocation::kQuery, "string",
+                                       "linearizable (default), follower, bounded, eventual."};
+constexpr ParameterDoc kBound = {"bound", ParameterLocation::kQuery, "string",
+                                 "Maximum staleness for consistency=bounded, such as 100ms."};
+constexpr ParameterDoc kIfMatch = {
+    "If-Match", ParameterLocation::kHeader, "string",
+    "Write only if the key has this ETag. With *, only if it exists."};
+constexpr ParameterDoc kIfNoneMatch = {"If-None-Match", ParameterLocation::kHeader, "string",
+                                       "With *, write only if the key does not exist."};
 
-constexpr Parameter kGet[] = {
-    {"key", ParameterIn::kPath, "string", kv::kKeyName.text},
+constexpr ParameterDoc kGet[] = {
+    {"key", ParameterLocation::kPath, "string", kv::kKeyName.text},
     kConsistency,
     kBound,
-    {"meta", ParameterIn::kQuery, "boolean", "Return only the metadata of the key, as JSON."},
-    {"cursor", ParameterIn::kQuery, "string",
+    {"meta", ParameterLocation::kQuery, "boolean", "Return only the metadata of the key, as JSON."},
+    {"cursor", ParameterLocation::kQuery, "string",
      "For a collection: the value of 'next' in the previous page."},
-    {"limit", ParameterIn::kQuery, "integer",
+    {"limit", ParameterLocation::kQuery, "integer",
      "For a collection: the approximate number of elements per page, at most 1000. Default: 100."},
-    {"Accept", ParameterIn::kHeader, "string",
+    {"Accept", ParameterLocation::kHeader, "string",
      "application/json: return the value and its metadata as JSON."},
     kKeyspace,
     kTimeoutParameter};
-constexpr Parameter kWatch[] = {
-    {"prefix", ParameterIn::kQuery, "string",
+constexpr ParameterDoc kWatch[] = {
+    {"prefix", ParameterLocation::kQuery, "string",
      "Watch only keys with this prefix. Default: all keys."},
-    {"prefix_base64", ParameterIn::kQuery, "string", kSameForBytes},
-    {"after", ParameterIn::kQuery, "string",
+    {"prefix_base64", ParameterLocation::kQuery, "string", kSameForBytes},
+    {"after", ParameterLocation::kQuery, "string",
      "Resume after the event with this cursor. If all watched keys are in one Raft group, a "
      "revision works too. Default: start now."},
-    {"format", ParameterIn::kQuery, "string",
+    {"format", ParameterLocation::kQuery, "string",
      "'lines' for JSON lines (default), or 'events' for server-sent events."},
     kKeyspace,
-    {"Accept", ParameterIn::kHeader, "string", "text/event-stream is the same as format=events."},
-    {"Last-Event-ID", ParameterIn::kHeader, "string",
+    {"Accept", ParameterLocation::kHeader, "string",
+     "text/event-stream is the same as format=events."},
+    {"Last-Event-ID", ParameterLocation::kHeader, "string",
      "The same as the parameter 'after'. Browsers send it when they reconnect."}};
-constexpr Parameter kTxn[] = {kFence, kFenceDomain, kKeyspace, kKeyParameter, kTimeoutParameter};
-constexpr Parameter kCommands[] = {kConsistency, kBound, kKeyspace, kKeyParameter,
-                                   kTimeoutParameter};
+constexpr ParameterDoc kTxn[] = {kFence, kFenceDomain, kKeyspace, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kCommands[] = {kConsistency, kBound, kKeyspace, kKeyParameter,
+                                      kTimeoutParameter};
 
 constexpr std::string_view kItem =
     R"({"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
@@ -399,7 +402,7 @@ struct BoundRoute {
   kv::Keyspaces& keyspaces;
   KvRun run;
   RouteDoc text;
-  std::vector<Parameter> parameters = {};
+  std::vector<ParameterDoc> parameters = {};
   std::deque<std::string> texts = {};
 };
 
@@ -411,7 +414,8 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
       route.text.body_example = quoted.substr(1, quoted.size() - 2);
       continue;
     }
-    const ParameterIn in = field.name == "key" ? ParameterIn::kPath : ParameterIn::kQuery;
+    const ParameterLocation in =
+        field.name == "key" ? ParameterLocation::kPath : ParameterLocation::kQuery;
     std::string_view type = "string";
     if (field.type == verb::FieldType::kNumber) {
       type = "integer";
@@ -422,7 +426,7 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
     if (field.name == "if_present") {  // a conditional write also takes the ETag headers
       route.parameters.insert(route.parameters.end(), {kIfMatch, kIfNoneMatch});
     }
-    if (in == ParameterIn::kQuery && kv::takes_bytes(field.name)) {
+    if (in == ParameterLocation::kQuery && kv::takes_bytes(field.name)) {
       route.parameters.push_back(
           {route.texts.emplace_back(field.name).append("_base64"), in, type, kSameForBytes});
     }
@@ -475,7 +479,7 @@ void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
     example.insert(example.rfind(']'), ",null");  // the item of a missing key
   }
   route.text.answer_example = example;
-  std::vector<Parameter>& parameters = route.parameters;
+  std::vector<ParameterDoc>& parameters = route.parameters;
   if (info.can_be_fenced) {
     parameters.insert(parameters.end(), {kFence, kFenceDomain});
   }
@@ -570,7 +574,7 @@ std::string tag_of(const kv::Item& item) {
 // only a hint.
 bool is_large_here(kv::Api& api, const kv::Get& get) {
   constexpr size_t kLargeBytes = 256 * 1024;  // copying this takes a tenth of a millisecond
-  const state::LocalRead here =
+  const state::LocalReadView here =
       api.proposer().read_here(api.group_of(get.keyspace, get.key), state::ServiceId::kKv,
                                {state::Consistency::kEventual, {}});
   const kv::State* const state = state::typed<kv::State>(here.machine);
@@ -729,7 +733,7 @@ bool read_op(std::string_view name, kv::RequestBuilder& form, std::variant<V...>
   return ((name == V::kVerb.name && (op = form.read<V>(), true)) || ...);
 }
 
-void read_ops(KvBody& body, std::string_view list, kv::StringArena& texts, kv::Txn& txn) {
+void read_ops(JsonBodyFields& body, std::string_view list, kv::StringArena& texts, kv::Txn& txn) {
   std::vector<kv::Txn::Op>& ops = list == "then" ? txn.then : txn.otherwise;
   body.list({list}, [&](verb::FieldSource& item) {
     kv::RequestBuilder form(item, txn.keyspace, texts);
@@ -745,7 +749,7 @@ Status read_fence_field(const json::value& value, kv::StringArena& texts, verb::
   if (!value.is_object() || !fence.none()) {
     return wrong("'fence' must be an object, and must be given only once");
   }
-  KvBody source(value.get_object(), texts);
+  JsonBodyFields source(value.get_object(), texts);
   const std::string_view lock = source.text({"lock"}).value_or("");
   const uint64_t token = source.number({"token"}).value_or(0);
   const uint64_t domain = source.number({"domain"}).value_or(0);
@@ -790,7 +794,7 @@ Status KeyHandlers::txn(const KeyspaceRequest& asked, const Responder& responder
   const json::object object = read(parse_object(asked.request.body));
   RETURN_IF_ERROR(read.status());
   kv::StringArena texts;
-  KvBody body(object, texts);
+  JsonBodyFields body(object, texts);
   kv::Txn txn{.keyspace = asked.keyspace};
   body.list({"compare"},
             [&txn](verb::FieldSource& item) { txn.compares.push_back(read_compare(item)); });
@@ -805,7 +809,7 @@ Status KeyHandlers::txn(const KeyspaceRequest& asked, const Responder& responder
       answer<kv::TxnResult>(responder, [](const kv::TxnResult& done, JsonWriter& out, Stamp now) {
         out.field("held", done.held).field("revision", done.revision.value());
         out.key("answers").begin_array();
-        for (const kv::OpAnswer& each : done.answers) {
+        for (const kv::TxnOpResult& each : done.answers) {
           out.begin_object();
           std::visit(OpAnswerWriter{out, now}, each);
           out.end_object();
@@ -834,18 +838,19 @@ kv::RedisBatch run_in(kv::KeyspaceId keyspace, std::string_view commands) {
 // long, because it can yield to the event loop.
 void read_by_commands(kv::Api& api, GroupId group, const kv::RedisBatch& run,
                       const kv::ReadOptions& options, verb::DoneOf<kv::RedisBatch> done) {
-  api.run_query(group, run, options,
-                [&api, group, speculative = run, commands = std::string(run.commands),
-                 user = std::string(run.user), timeout = options.timeout, done = std::move(done)](
-                    const Result<kv::BatchResult>& ran, const state::AnswerOrigin& origin) mutable {
-                  if (!ran.ok() || !ran->sizes.empty()) {
-                    return done(ran, origin);
-                  }
-                  speculative.is_speculative = true;
-                  speculative.commands = commands;
-                  speculative.user = user;
-                  api.run(group, speculative, {.timeout = timeout}, std::move(done));
-                });
+  api.run_query(
+      group, run, options,
+      [&api, group, speculative = run, commands = std::string(run.commands),
+       user = std::string(run.user), timeout = options.timeout, done = std::move(done)](
+          const Result<kv::RedisBatchResult>& ran, const state::AnswerOrigin& origin) mutable {
+        if (!ran.ok() || !ran->sizes.empty()) {
+          return done(ran, origin);
+        }
+        speculative.is_speculative = true;
+        speculative.commands = commands;
+        speculative.user = user;
+        api.run(group, speculative, {.timeout = timeout}, std::move(done));
+      });
 }
 
 // ---- a page of a collection --------------------------------------------------------------------
@@ -887,7 +892,7 @@ struct BrowseRequest {
     kv::RedisBatch run = run_in(keyspace, command);
     run.user = caller == nullptr ? std::string_view() : caller->name();
     read_by_commands(api, api.group_of(keyspace, paging.key), run, options,
-                     [self = *this](const Result<kv::BatchResult>& ran,
+                     [self = *this](const Result<kv::RedisBatchResult>& ran,
                                     const state::AnswerOrigin& origin) mutable {
                        if (ran.ok()) {
                          self.handle_replies(ran->replies, origin);
@@ -966,16 +971,16 @@ bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
 
 // Serves one request to /v1/kv:commands. Splits the commands into one batch per Raft group, runs
 // the batches sequentially, and returns the replies in the order of the request.
-class CommandsRequest : public std::enable_shared_from_this<CommandsRequest> {
+class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall> {
  public:
-  CommandsRequest(kv::Api& api, Responder responder, const KeyspaceRequest& asked,
-                  std::shared_ptr<PendingRuns> all_pending)
+  RedisOverHttpCall(kv::Api& api, Responder responder, const KeyspaceRequest& asked,
+                    std::shared_ptr<PendingRedisBatches> all_pending)
       : api_(api),
         responder_(std::move(responder)),
         keyspace_(asked.keyspace),
         all_pending_(std::move(all_pending)),
         pending_(all_pending_->insert(all_pending_->end(), {asked.request})) {}
-  ~CommandsRequest() { all_pending_->erase(pending_); }
+  ~RedisOverHttpCall() { all_pending_->erase(pending_); }
 
   Status start(const Request& request) {
     FirstError read;
@@ -1077,7 +1082,7 @@ class CommandsRequest : public std::enable_shared_from_this<CommandsRequest> {
     } else {
       run.user = request.caller->name();
     }
-    auto done = [self = shared_from_this()](const Result<kv::BatchResult>& ran,
+    auto done = [self = shared_from_this()](const Result<kv::RedisBatchResult>& ran,
                                             const state::AnswerOrigin& origin) {
       self->handle_replies(ran, origin);
     };
@@ -1088,7 +1093,7 @@ class CommandsRequest : public std::enable_shared_from_this<CommandsRequest> {
     }
   }
 
-  void handle_replies(const Result<kv::BatchResult>& ran, const state::AnswerOrigin& origin) {
+  void handle_replies(const Result<kv::RedisBatchResult>& ran, const state::AnswerOrigin& origin) {
     pending_->commands = {};
     if (!ran.ok()) {
       const bool is_partly_done = changes_ && bytes_ > 0;
@@ -1123,8 +1128,8 @@ class CommandsRequest : public std::enable_shared_from_this<CommandsRequest> {
   kv::Api& api_;
   const Responder responder_;
   const kv::KeyspaceId keyspace_;
-  const std::shared_ptr<PendingRuns> all_pending_;
-  const PendingRuns::iterator pending_;
+  const std::shared_ptr<PendingRedisBatches> all_pending_;
+  const PendingRedisBatches::iterator pending_;
   kv::ReadOptions reading_;
   kv::WriteOptions writing_;
   std::map<GroupId, GroupBatch> shares_;  // the commands of the groups that have not run yet
@@ -1136,7 +1141,8 @@ class CommandsRequest : public std::enable_shared_from_this<CommandsRequest> {
 }  // namespace
 
 Status KeyHandlers::commands(const KeyspaceRequest& asked, const Responder& responder) {
-  return std::make_shared<CommandsRequest>(api_, responder, asked, pending_)->start(asked.request);
+  return std::make_shared<RedisOverHttpCall>(api_, responder, asked, pending_)
+      ->start(asked.request);
 }
 
 Status KeyHandlers::browse(const KeyspaceRequest& asked, const kv::Item& item,

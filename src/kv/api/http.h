@@ -22,12 +22,12 @@ namespace quorate::http {
 // A batch of Redis commands that came in over HTTP and is still waiting for its Raft group. The
 // node keeps a list of these batches, so that it can report which client sent a long-running
 // command.
-struct PendingRun {
+struct PendingRedisBatch {
   const Request& request;
   GroupId group = {};
   std::string_view commands = {};
 };
-using PendingRuns = std::list<PendingRun>;
+using PendingRedisBatches = std::list<PendingRedisBatch>;
 
 // The objects that the routes use. They must outlive the router.
 struct KvDependencies {
@@ -36,7 +36,7 @@ struct KvDependencies {
   const env::Clock& clock;
   env::Timer& timer;
   // A shared_ptr, because a request's callback may still run while the server is being destroyed.
-  std::shared_ptr<PendingRuns> pending = std::make_shared<PendingRuns>();
+  std::shared_ptr<PendingRedisBatches> pending = std::make_shared<PendingRedisBatches>();
 };
 
 void bind_kv(const KvDependencies& parts, Router& router);

@@ -49,20 +49,20 @@ Result<std::string_view> decode_field(std::string_view name, bool has_text, std:
 // Converts the ETag of an If-Match header to a condition. An ETag is the revision of the key's last
 // change, optionally followed by an expiry time, which is ignored here. The key's version counter
 // cannot serve as an ETag, because it restarts when the key is deleted and created again.
-Result<kv::Condition> tag_condition(std::string_view text) {
+Result<kv::WriteCondition> tag_condition(std::string_view text) {
   if (text.size() >= 2 && text.front() == '"' && text.back() == '"') {
     text = text.substr(1, text.size() - 2);
   }
   const Result<uint64_t> modified = parse_number(text.substr(0, text.find('-')), "If-Match");
   RETURN_IF_ERROR(modified);
-  return kv::Condition{kv::Condition::Kind::kModified, *modified};
+  return kv::WriteCondition{kv::WriteCondition::Kind::kModified, *modified};
 }
 
 }  // namespace
 
 // ---- the query string ---------------------------------------------------------------------------
 
-std::optional<std::string_view> KvQuery::text(const Field& field) {
+std::optional<std::string_view> QueryStringFields::text(const Field& field) {
   if (field.name == "key") {
     return request_.parameter("key");
   }
@@ -77,7 +77,7 @@ std::optional<std::string_view> KvQuery::text(const Field& field) {
   return text;
 }
 
-std::optional<uint64_t> KvQuery::number(const Field& field) {
+std::optional<uint64_t> QueryStringFields::number(const Field& field) {
   const auto text = request_.query_value(field.name);
   if (!text && !field.is_required) {
     return std::nullopt;
@@ -92,7 +92,7 @@ std::optional<uint64_t> KvQuery::number(const Field& field) {
   return static_cast<uint64_t>(number);
 }
 
-std::optional<Duration> KvQuery::duration(const Field& field) {
+std::optional<Duration> QueryStringFields::duration(const Field& field) {
   const auto text = request_.query_value(field.name);
   if (!text) {
     return std::nullopt;
@@ -100,7 +100,7 @@ std::optional<Duration> KvQuery::duration(const Field& field) {
   return value_for(*this, parse_duration(*text, field.name));
 }
 
-std::optional<bool> KvQuery::flag(const Field& field) {
+std::optional<bool> QueryStringFields::flag(const Field& field) {
   const auto text = request_.query_value(field.name);
   if (!text) {
     return std::nullopt;
@@ -110,7 +110,7 @@ std::optional<bool> KvQuery::flag(const Field& field) {
 
 // ---- the body -----------------------------------------------------------------------------------
 
-const json::value* KvBody::find(std::string_view name) {
+const json::value* JsonBodyFields::find(std::string_view name) {
   ASSERT(known_count_ < known_.size());
   known_[known_count_++] = name;
   if (item_ != nullptr && !item_->is_object()) {
@@ -119,7 +119,8 @@ const json::value* KvBody::find(std::string_view name) {
   return object_.if_contains({name.data(), name.size()});
 }
 
-std::optional<std::string_view> KvBody::string_of(const json::value* value, std::string_view name) {
+std::optional<std::string_view> JsonBodyFields::string_of(const json::value* value,
+                                                          std::string_view name) {
   if (value != nullptr && value->is_string()) {
     return std::string_view(value->get_string());
   }
@@ -129,7 +130,7 @@ std::optional<std::string_view> KvBody::string_of(const json::value* value, std:
   return std::nullopt;
 }
 
-std::optional<std::string_view> KvBody::text(const Field& field) {
+std::optional<std::string_view> JsonBodyFields::text(const Field& field) {
   if (field.name.empty()) {  // an item of a list of keys has no field name
     if (item_->is_object()) {
       return text({.name = "key", .is_required = true});
@@ -160,7 +161,7 @@ std::optional<std::string_view> KvBody::text(const Field& field) {
   return text;
 }
 
-std::optional<uint64_t> KvBody::number(const Field& field) {
+std::optional<uint64_t> JsonBodyFields::number(const Field& field) {
   const json::value* const value = find(field.name);
   if (value == nullptr) {
     return std::nullopt;
@@ -175,21 +176,21 @@ std::optional<uint64_t> KvBody::number(const Field& field) {
   return static_cast<uint64_t>(value->get_int64());
 }
 
-std::optional<Duration> KvBody::duration(const Field& field) {
+std::optional<Duration> JsonBodyFields::duration(const Field& field) {
   if (find(field.name) == nullptr) {
     return std::nullopt;
   }
   return value_for(*this, duration_field(object_, field.name)).value_or(std::nullopt);
 }
 
-std::optional<bool> KvBody::flag(const Field& field) {
+std::optional<bool> JsonBodyFields::flag(const Field& field) {
   if (find(field.name) == nullptr) {
     return std::nullopt;
   }
   return value_for(*this, flag_field(object_, field.name)).value_or(std::nullopt);
 }
 
-void KvBody::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
+void JsonBodyFields::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
   const json::value* const value = find(field.name);
   if (value == nullptr ? field.is_required : !value->is_array()) {
     return note(must_be(field.name, "a list"));
@@ -197,7 +198,7 @@ void KvBody::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
   const json::object no_fields;
   for (size_t at = 0; value != nullptr && at < value->get_array().size() && noted().ok(); ++at) {
     const json::value& one = value->get_array()[at];
-    KvBody item(one.is_object() ? one.get_object() : no_fields, texts_);
+    JsonBodyFields item(one.is_object() ? one.get_object() : no_fields, texts_);
     item.item_ = &one;
     item.list_ = field.name;
     each(item);
@@ -205,7 +206,7 @@ void KvBody::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
   }
 }
 
-Status KvBody::finish() {
+Status JsonBodyFields::finish() {
   const std::span<const std::string_view> known(known_.data(), known_count_);
   for (const auto& field : object_) {
     const std::string_view name(field.key().data(), field.key().size());
@@ -246,8 +247,8 @@ Result<kv::ReadOptions> read_read_options(const Request& request) {
   return kv::ReadOptions{.mode = mode, .timeout = call.timeout, .caller = call.caller};
 }
 
-Status read_tags(const Request& request, kv::Condition& condition) {
-  using Kind = kv::Condition::Kind;
+Status read_tags(const Request& request, kv::WriteCondition& condition) {
+  using Kind = kv::WriteCondition::Kind;
   const auto none_match = request.header("If-None-Match");
   const auto match = request.header("If-Match");
   if (!none_match && !match) {
@@ -256,9 +257,9 @@ Status read_tags(const Request& request, kv::Condition& condition) {
   if (none_match && *none_match != "*") {
     return wrong("in a write, If-None-Match must be *");
   }
-  Result<kv::Condition> tag = kv::Condition{Kind::kAbsent};
+  Result<kv::WriteCondition> tag = kv::WriteCondition{Kind::kAbsent};
   if (match == "*") {
-    tag = kv::Condition{Kind::kPresent};
+    tag = kv::WriteCondition{Kind::kPresent};
   } else if (match) {
     tag = tag_condition(*match);
   }

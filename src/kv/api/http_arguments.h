@@ -18,11 +18,12 @@
 
 namespace quorate::http {
 
-// KvQuery: reads the fields of an HTTP request on one key, such as a PUT. The key is in the path,
+// Reads the fields of an HTTP request on one key, such as a PUT. The key is in the path,
 // the value is the body, and all other fields are in the query string.
-class KvQuery final : public verb::FieldSource {
+class QueryStringFields final : public verb::FieldSource {
  public:
-  KvQuery(const Request& request, kv::StringArena& texts) : request_(request), texts_(texts) {}
+  QueryStringFields(const Request& request, kv::StringArena& texts)
+      : request_(request), texts_(texts) {}
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;
@@ -38,14 +39,15 @@ class KvQuery final : public verb::FieldSource {
   kv::StringArena& texts_;
 };
 
-// KvBody: reads the fields of a key-value request from a JSON object, which must outlive the parsed
-// request. It differs from JsonSource in three ways. It knows the special field types of
+// Reads the fields of a key-value request from a JSON object, which must outlive the parsed
+// request. It differs from JsonFieldSource in three ways. It knows the special field types of
 // kv/request_builder.h. It accepts an object such as {"key_base64":...} in a list of keys. And it
 // allocates no memory per list item, since a batch may have thousands.
-class KvBody final : public verb::FieldSource {
+class JsonBodyFields final : public verb::FieldSource {
  public:
   // `json` is the text of the object. Only the fields of kv::takes_scalar() need it.
-  KvBody(const boost::json::object& object, kv::StringArena& texts, std::string_view json = {})
+  JsonBodyFields(const boost::json::object& object, kv::StringArena& texts,
+                 std::string_view json = {})
       : object_(object), texts_(texts), json_(json) {}
 
   std::optional<std::string_view> text(const verb::Field& field) override;
@@ -81,12 +83,12 @@ class KvBody final : public verb::FieldSource {
 [[nodiscard]] Result<kv::ReadOptions> read_read_options(const Request& request);
 // Converts the headers If-None-Match and If-Match to a condition, and stores it in `condition`.
 // Fails if the query string has already set a different condition there.
-[[nodiscard]] Status read_tags(const Request& request, kv::Condition& condition);
+[[nodiscard]] Status read_tags(const Request& request, kv::WriteCondition& condition);
 
 // Writes the fields of a response, without braces.
-void write_fields(const verb::FieldsValue auto& response, Stamp now, JsonWriter& json) {
-  JsonSink sink(json, now);
-  verb::Printable(response).print(sink);
+void write_fields(const verb::StructWithFields auto& response, Stamp now, JsonWriter& json) {
+  JsonFieldSink sink(json, now);
+  verb::AnyAnswerRef(response).print(sink);
 }
 
 }  // namespace quorate::http

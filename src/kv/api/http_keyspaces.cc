@@ -130,27 +130,28 @@ Status drop(const KeyspaceHandlers& rows, const Request& request, const Responde
 Status describe(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
   const Result<kv::ReadOptions> options = read_read_options(request);
   RETURN_IF_ERROR(options);
-  rows.keyspaces.find(request.parameter("name"), [&api = rows.api, options = *options, responder](
-                                                     const Status& status,
-                                                     const kv::Keyspace& keyspace) {
-    if (!status.ok()) {
-      responder.fail(status);
-      return;
-    }
-    api.define(kv::parent_keyspace(keyspace.id), keyspace.partitions);
-    api.stats({.keyspace = keyspace.id}, options,
-              [keyspace, responder](const Result<kv::Usage>& usage, const state::AnswerOrigin&) {
-                if (!usage.ok()) {
-                  responder.fail(usage.status());
-                  return;
-                }
-                send_object(responder, [&](JsonWriter& json) {
-                  write_keyspace(keyspace, json);
-                  json.field("keys", usage->keys).field("bytes", usage->bytes);
-                  json.field("saved_bytes", usage->saved_bytes);
-                });
-              });
-  });
+  rows.keyspaces.find(request.parameter("name"),
+                      [&api = rows.api, options = *options, responder](
+                          const Status& status, const kv::Keyspace& keyspace) {
+                        if (!status.ok()) {
+                          responder.fail(status);
+                          return;
+                        }
+                        api.define(kv::parent_keyspace(keyspace.id), keyspace.partitions);
+                        api.stats({.keyspace = keyspace.id}, options,
+                                  [keyspace, responder](const Result<kv::KeyspaceUsage>& usage,
+                                                        const state::AnswerOrigin&) {
+                                    if (!usage.ok()) {
+                                      responder.fail(usage.status());
+                                      return;
+                                    }
+                                    send_object(responder, [&](JsonWriter& json) {
+                                      write_keyspace(keyspace, json);
+                                      json.field("keys", usage->keys).field("bytes", usage->bytes);
+                                      json.field("saved_bytes", usage->saved_bytes);
+                                    });
+                                  });
+                      });
   return Status::success();
 }
 
@@ -159,7 +160,7 @@ Status describe(const KeyspaceHandlers& rows, const Request& request, const Resp
 // arrived.
 struct KeyspaceListing {
   Responder responder;
-  kv::Keyspaces::List page;
+  kv::Keyspaces::KeyspacePage page;
   std::string last;  // the last name that came from the catalogue
   size_t counting = 1;
 
@@ -191,7 +192,7 @@ void add_databases(kv::Api& api, const std::string& after,
                    const std::shared_ptr<KeyspaceListing>& listing) {
   const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},
                                 .timeout = Duration::seconds(1)};
-  for (redis::Db db = 1; db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 1; db < redis::kDatabases; ++db) {
     const kv::Keyspace keyspace{
         .name = kv::name_of_database(db),
         .id = kv::keyspace_of({}, db),
@@ -200,13 +201,14 @@ void add_databases(kv::Api& api, const std::string& after,
       continue;
     }
     ++listing->counting;
-    api.stats({.keyspace = keyspace.id}, options,
-              [listing, keyspace](const Result<kv::Usage>& usage, const state::AnswerOrigin&) {
-                if (usage.ok() && usage->keys > 0) {
-                  listing->page.keyspaces.push_back(keyspace);
-                }
-                listing->end_count();
-              });
+    api.stats(
+        {.keyspace = keyspace.id}, options,
+        [listing, keyspace](const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
+          if (usage.ok() && usage->keys > 0) {
+            listing->page.keyspaces.push_back(keyspace);
+          }
+          listing->end_count();
+        });
   }
   listing->end_count();
 }
@@ -220,7 +222,8 @@ Status list(const KeyspaceHandlers& rows, const Request& request, const Responde
   const std::string after(request.query_value("after").value_or(""));
   rows.keyspaces.list(
       after, static_cast<uint32_t>(std::min<uint64_t>(*limit, UINT32_MAX)),
-      [&api = rows.api, after, responder](const Status& status, const kv::Keyspaces::List& found) {
+      [&api = rows.api, after, responder](const Status& status,
+                                          const kv::Keyspaces::KeyspacePage& found) {
         if (!status.ok()) {
           responder.fail(status);
           return;
@@ -235,16 +238,17 @@ Status list(const KeyspaceHandlers& rows, const Request& request, const Responde
 
 // ---- the table ---------------------------------------------------------------------------------
 
-constexpr Parameter kKeyspaceName[] = {{"name", ParameterIn::kPath, "string", "The keyspace."}};
-constexpr Parameter kCreate[] = {{"Idempotency-Key", ParameterIn::kHeader, "string",
-                                  "Makes retries safe: a request with the same key is executed "
-                                  "once, and gets the same response."}};
-constexpr Parameter kList[] = {
-    {"after", ParameterIn::kQuery, "string", "List only names that sort after this name."},
-    {"limit", ParameterIn::kQuery, "integer", "Maximum number of results. Default: 100."},
-    {"consistency", ParameterIn::kQuery, "string",
+constexpr ParameterDoc kKeyspaceName[] = {
+    {"name", ParameterLocation::kPath, "string", "The keyspace."}};
+constexpr ParameterDoc kCreate[] = {{"Idempotency-Key", ParameterLocation::kHeader, "string",
+                                     "Makes retries safe: a request with the same key is executed "
+                                     "once, and gets the same response."}};
+constexpr ParameterDoc kList[] = {
+    {"after", ParameterLocation::kQuery, "string", "List only names that sort after this name."},
+    {"limit", ParameterLocation::kQuery, "integer", "Maximum number of results. Default: 100."},
+    {"consistency", ParameterLocation::kQuery, "string",
      "linearizable (default), follower, bounded, eventual."},
-    {"bound", ParameterIn::kQuery, "string",
+    {"bound", ParameterLocation::kQuery, "string",
      "Maximum staleness for consistency=bounded, such as 100ms."}};
 constexpr std::string_view kExample =
     R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"

@@ -36,7 +36,7 @@ class TwoGroups final : public state::NotifyingProposer {
     last_mode = query.mode;
     done(response.status, response.answer, {query.group, machines_.index(), staleness, NodeId(7)});
   }
-  state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
+  state::LocalReadView read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return kv::kTestGroups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
     return kv::test_group_of_slot(slot);

@@ -16,7 +16,7 @@ namespace {
 
 constexpr std::string_view kCompacted = R"({"compacted":true})";
 // If a change's values have at least this size, its JSON is encoded once and cached for all watches
-// (LargeChanges). For a smaller change, a cache lookup would take as long as encoding it again.
+// (ChangeJsonCache). For a smaller change, a cache lookup would take as long as encoding it again.
 constexpr size_t kLargeBytes = 4 * 1024;
 // A large change is written in pieces of this size.
 constexpr size_t kPieceBytes = 64 * 1024;
@@ -45,7 +45,7 @@ void write_change(GroupId group, const kv::Change& change, std::string& out) {
 
 }  // namespace
 
-LargeChanges::Text LargeChanges::json_of(GroupId group, const kv::Change& change) {
+ChangeJsonCache::Text ChangeJsonCache::json_of(GroupId group, const kv::Change& change) {
   const auto found = std::find_if(newest_.begin(), newest_.end(), [&](const Entry& entry) {
     return entry.group == group && entry.revision == change.revision;
   });
@@ -67,7 +67,7 @@ namespace {
 
 class WatchStream final : public EventStream<kv::Watches::Sink> {
  public:
-  WatchStream(Responder responder, bool events, LargeChanges& large)
+  WatchStream(Responder responder, bool events, ChangeJsonCache& large)
       : EventStream(std::move(responder), events), large_(large) {}
   ~WatchStream() override { large_.clear(); }
 
@@ -147,7 +147,8 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
   }
   // Queues a large change without copying its JSON, which all watches share. The JSON has no line
   // feeds, so a server-sent event needs no escaping: it is just a prefix, the JSON and a suffix.
-  void send_large(std::string_view type, const LargeChanges::Text& json, const std::string& end) {
+  void send_large(std::string_view type, const ChangeJsonCache::Text& json,
+                  const std::string& end) {
     constexpr std::string_view kEventEnds = "\n\n";
     if (pieces_.empty()) {
       sent_at_ = Instant::never();
@@ -161,12 +162,12 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     write(end + std::string(events_ ? kEventEnds : "\n"));
   }
 
-  LargeChanges& large_;
-  bool has_moved_ = false;                 // the position is past the last cursor that was sent
-  std::deque<LargeChanges::Text> pieces_;  // not yet written to the stream; none is empty
-  size_t sent_ = 0;                        // the bytes of the first piece already written
-  Instant sent_at_;                        // when the client last read something
-  bool is_over_ = false;                   // the stream ends after these pieces
+  ChangeJsonCache& large_;
+  bool has_moved_ = false;                    // the position is past the last cursor that was sent
+  std::deque<ChangeJsonCache::Text> pieces_;  // not yet written to the stream; none is empty
+  size_t sent_ = 0;                           // the bytes of the first piece already written
+  Instant sent_at_;                           // when the client last read something
+  bool is_over_ = false;                      // the stream ends after these pieces
 };
 
 Result<std::string> read_prefix(const Request& request) {
@@ -185,12 +186,12 @@ Result<std::string> read_prefix(const Request& request) {
 
 }  // namespace
 
-KeyWatches::KeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer)
+HttpKeyWatches::HttpKeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer)
     : watches_(api, kWatchHeartbeatInterval),
-      timer_(watches_.loop(), clock, timer, listener::WaitTimer::PollMode::kYielding) {}
+      timer_(watches_.loop(), clock, timer, listener::PollTimer::PollMode::kYielding) {}
 
-Status KeyWatches::watch(kv::KeyspaceId keyspace, const Request& request,
-                         const Responder& responder) {
+Status HttpKeyWatches::watch(kv::KeyspaceId keyspace, const Request& request,
+                             const Responder& responder) {
   const Result<bool> events = wants_events(request);
   const Result<std::string> prefix = read_prefix(request);
   RETURN_IF_ERROR(events);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyWatches: streams the changes of keys to the HTTP clients of this node that watch them.
+// HttpKeyWatches: streams the changes of keys to the HTTP clients of this node that watch them.
 //
 // A watch is a stream of events, each of them a JSON object. They are sent as JSON lines
 // (application/x-ndjson), or as server-sent events if the client accepts text/event-stream. Each
@@ -17,14 +17,14 @@
 
 #include "http/message.h"
 #include "kv/watches.h"
-#include "listener/wait_timer.h"
+#include "listener/poll_timer.h"
 
 namespace quorate::http {
 
 // Caches the JSON encoding of changes with large values. Each change is encoded once for all
 // watchers, whose events differ only in the cursor at the end. The JSON is sent in pieces, as fast
 // as each client reads, and is never copied as a whole.
-class LargeChanges {
+class ChangeJsonCache {
  public:
   using Text = std::shared_ptr<const std::string>;
 
@@ -56,10 +56,10 @@ class LargeChanges {
   std::deque<Entry> newest_;
 };
 
-class KeyWatches {
+class HttpKeyWatches {
  public:
   // The arguments must outlive this object.
-  KeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer);
+  HttpKeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer);
 
   // Starts a watch, which sends its events through `responder`. If the request is invalid, returns
   // an error and sends nothing.
@@ -67,9 +67,9 @@ class KeyWatches {
                              const Responder& responder);
 
  private:
-  LargeChanges large_;  // declared first, so that it outlives the streams that use it
+  ChangeJsonCache large_;  // declared first, so that it outlives the streams that use it
   kv::Watches watches_;
-  listener::WaitTimer timer_;
+  listener::PollTimer timer_;
 };
 
 }  // namespace quorate::http

@@ -20,7 +20,7 @@ CacheProtocol::CacheProtocol(CacheProtocolHost& ports, state::Proposer& proposer
              .ack_timeout = settings.heartbeat,
              .first_number = mix64(settings.incarnation)}),
       calls_(ports, home_, settings.self,
-             [this](GroupId group, const coherence::Cacheable& answer, NodeId reader) {
+             [this](GroupId group, const coherence::CacheableResponse& answer, NodeId reader) {
                return may_keep(reader) ? fill(group, answer, reader) : coherence::FillHeader();
              }) {}
 
@@ -157,7 +157,7 @@ void CacheProtocol::on_fetched(coherence::CacheHolder::RequestId request, const 
 
 // ---- lines that other nodes cache ---------------------------------------------------------------
 
-coherence::FillHeader CacheProtocol::fill(GroupId group, const coherence::Cacheable& answer,
+coherence::FillHeader CacheProtocol::fill(GroupId group, const coherence::CacheableResponse& answer,
                                           NodeId reader) {
   const Instant now = ports_.now();
   coherence::FillHeader fill;
@@ -258,8 +258,8 @@ void CacheProtocol::handle(NodeId from, const coherence::Message& message) {
       holder_.invalidate(from, *invalidation);
     }
     ++acknowledgements_;
-    send(from, coherence::Acknowledgement{invalidation->number, invalidation->group});
-  } else if (const auto* const answer = std::get_if<coherence::Acknowledgement>(&message)) {
+    send(from, coherence::InvalidationAck{invalidation->number, invalidation->group});
+  } else if (const auto* const answer = std::get_if<coherence::InvalidationAck>(&message)) {
     home_.acknowledged(from, *answer);
     ports_.go_on(answer->group);
     calls_.advance(answer->group);
@@ -295,8 +295,8 @@ void CacheProtocol::send_out() {
   }
 }
 
-coherence::NodeStats CacheProtocol::stats() const {
-  coherence::NodeStats stats;
+coherence::NodeCacheStats CacheProtocol::stats() const {
+  coherence::NodeCacheStats stats;
   {
     const coherence::CacheLockGuard held(settings_.exclusion);
     stats.regions = holder_.stats(ports_.now());

@@ -6,13 +6,13 @@
 //
 //   read() --> Holder --hit--> done
 //                |
-//               miss --> fetch: a query to the leader --> Queries::serve() --> fill()
+//               miss --> fetch: a query to the leader --> ReadPath::serve() --> fill()
 //                                                              |
 //   done <-- Holder <------------- Fill header + response <----+
 //
 // A group's leader asks its CacheHome to invalidate cached copies before it proposes a write
 // (cache_gate.h). The cache can also hold values that are not replicated ("unlogged"). These exist
-// only in the memory of their group's leader (home_calls.h).
+// only in the memory of their group's leader (home_call_queue.h).
 #pragma once
 
 #include <cstdint>
@@ -28,7 +28,7 @@
 #include "coherence/home.h"
 #include "coherence/lines.h"
 #include "coherence/messages.h"
-#include "node/cache/home_calls.h"
+#include "node/cache/home_call_queue.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
@@ -66,7 +66,7 @@ class CacheProtocol final : public coherence::CacheFront {
     const coherence::CacheLockGuard held(settings_.exclusion);
     return holder_.holds(line, ports_.now());
   }
-  [[nodiscard]] coherence::NodeStats stats() const override;
+  [[nodiscard]] coherence::NodeCacheStats stats() const override;
 
   // ---- for the node ---------------------------------------------------------------------------
   [[nodiscard]] bool is_on() const { return settings_.is_on; }
@@ -79,7 +79,8 @@ class CacheProtocol final : public coherence::CacheFront {
   // Records that the node `reader` will cache a response, and returns how long it may keep the
   // response. REQUIRES: the response was read from committed state, this node leads the group under
   // a valid lease, and the group's writes invalidate cached copies (CacheHome::watches()).
-  [[nodiscard]] coherence::FillHeader fill(GroupId group, const coherence::Cacheable& answer,
+  [[nodiscard]] coherence::FillHeader fill(GroupId group,
+                                           const coherence::CacheableResponse& answer,
                                            NodeId reader);
   // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as
   // not cacheable: that leader does not know which node asked, and so could not invalidate that
@@ -132,7 +133,7 @@ class CacheProtocol final : public coherence::CacheFront {
   const Settings settings_;
   coherence::CacheHolder holder_;
   coherence::CacheHome home_;
-  HomeCalls calls_;
+  HomeCallQueue calls_;
   UniqueFunction<void()> wake_;
   std::unordered_map<coherence::CacheHolder::ReaderId, WaitingReader> readers_;
   coherence::CacheHolder::ReaderId next_reader_ = 1;

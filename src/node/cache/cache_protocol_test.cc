@@ -43,7 +43,7 @@ class NoProposer final : public state::Proposer {
  public:
   void propose(const state::Command&, state::Done) override {}
   void query(const state::Query&, state::Done) override {}
-  state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
+  state::LocalReadView read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kCachedGroup; }
 };
@@ -67,7 +67,7 @@ class CachingTest : public ::testing::Test {
     read.query.timeout = timeout;
     caching.read(read,
                  [this](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
-                   said += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
+                   printed += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
                  });
   }
 
@@ -80,7 +80,7 @@ class CachingTest : public ::testing::Test {
                          .heartbeat = Duration::millis(50),
                          .incarnation = 1,
                          .is_on = true}};
-  std::string said;
+  std::string printed;
 };
 
 TEST_F(CachingTest, a_write_that_waited_for_an_invalidation_still_triggers_write_back) {
@@ -96,7 +96,7 @@ TEST_F(CachingTest, a_write_that_waited_for_an_invalidation_still_triggers_write
   const auto& invalidation = std::get<coherence::Invalidation>(ports.sent.front());
   std::string bytes;
   coherence::encode(
-      coherence::Message(coherence::Acknowledgement{invalidation.number, kCachedGroup}), bytes);
+      coherence::Message(coherence::InvalidationAck{invalidation.number, kCachedGroup}), bytes);
   EXPECT_TRUE(caching.on_message(kOther, bytes));
   EXPECT_EQ(announced, 1);
 }
@@ -113,7 +113,7 @@ TEST_F(CachingTest, a_coalesced_read_that_times_out_does_not_get_a_stale_respons
   coherence::encode(coherence::FillHeader(), answer);
   answer += "old";
   ports.fetched.front()(Status(), answer, state::AnswerOrigin{kCachedGroup, {}, {}, kOther});
-  EXPECT_EQ(said, "timeout old ");
+  EXPECT_EQ(printed, "timeout old ");
 }
 
 }  // namespace

@@ -24,7 +24,7 @@ class EarlierLeases : public OneNode {
         .add_touched = [](std::string_view,
                           coherence::TouchedLines& lines) { lines.everything = true; },
         .cacheable = [](const state::AnyMachine&, std::string_view,
-                        Stamp) { return std::optional<coherence::Cacheable>(); }};
+                        Stamp) { return std::optional<coherence::CacheableResponse>(); }};
     options_.cache.rules.add(ServiceId::kKv, rule);
     options_.cache.rules.add(ServiceId::kLock, rule);
   }

@@ -11,7 +11,7 @@ namespace {
 
 constexpr GroupId kMoved(3);
 constexpr NodeId kHeir(2);
-using HandoverState = CacheHandover::HandoverState;
+using FlushState = PreTransferFlush::FlushState;
 
 class HandoverTest : public ::testing::Test {
  protected:
@@ -30,32 +30,32 @@ class HandoverTest : public ::testing::Test {
       store.saved(unsaved, coherence::HomeStore::WriteBackOutcome::kSaved);
     }
   }
-  HandoverState begin() { return handover.begin(store, kMoved, kHeir, now); }
+  FlushState begin() { return handover.begin(store, kMoved, kHeir, now); }
   NodeId tick() { return handover.tick(store, kMoved, now); }
 
   coherence::HomeStore store;
-  CacheHandover handover;
+  PreTransferFlush handover;
   Instant now = Instant() + Duration::seconds(100);
 };
 
 TEST_F(HandoverTest, the_transfer_target_leads_once_all_dirty_values_are_saved) {
-  EXPECT_EQ(begin(), HandoverState::kSaving);
+  EXPECT_EQ(begin(), FlushState::kSaving);
   EXPECT_EQ(tick(), NodeId());
-  EXPECT_EQ(begin(), HandoverState::kSaving) << "asked again";
+  EXPECT_EQ(begin(), FlushState::kSaving) << "asked again";
   save();
   EXPECT_EQ(tick(), kHeir);
   EXPECT_EQ(tick(), NodeId()) << "it is said once";
-  EXPECT_EQ(begin(), HandoverState::kReady);
+  EXPECT_EQ(begin(), FlushState::kReady);
 }
 
 TEST_F(HandoverTest, leadership_is_not_transferred_while_dirty_values_cannot_be_saved) {
-  EXPECT_EQ(begin(), HandoverState::kSaving);
-  now = now + CacheHandover::kTimeout;
+  EXPECT_EQ(begin(), FlushState::kSaving);
+  now = now + PreTransferFlush::kTimeout;
   EXPECT_EQ(tick(), NodeId());
   EXPECT_FALSE(handover.is_saving());
-  EXPECT_EQ(begin(), HandoverState::kRefused);
-  now = now + CacheHandover::kPause;
-  EXPECT_EQ(begin(), HandoverState::kSaving);
+  EXPECT_EQ(begin(), FlushState::kRefused);
+  now = now + PreTransferFlush::kPause;
+  EXPECT_EQ(begin(), FlushState::kSaving);
 }
 
 }  // namespace

@@ -7,7 +7,7 @@
 
 #include "coherence/state.h"
 #include "node/replica/replicas.h"
-#include "node/request/requests.h"
+#include "node/request/request_dispatcher.h"
 #include "node/runtime/peers.h"
 #include "state/batch.h"
 
@@ -22,9 +22,9 @@ const coherence::State* marks_of(const state::GroupMachine& machine) {
   return state::typed<coherence::State>(machine.service(coherence::State::kService));
 }
 
-class GroupGate final : public CacheGate {
+class GroupCacheGate final : public CacheGate {
  public:
-  GroupGate(Context& context, CacheProtocol& caching, Group& group)
+  GroupCacheGate(Context& context, CacheProtocol& caching, Group& group)
       : context_(context), caching_(caching), group_(group) {}
 
   bool is_guarded() const override;
@@ -75,10 +75,10 @@ class GroupGate final : public CacheGate {
   CacheProtocol& caching_;
   Group& group_;
   TermState term_;
-  CacheHandover handover_;
+  PreTransferFlush handover_;
 };
 
-void GroupGate::restart(Instant now) {
+void GroupCacheGate::restart(Instant now) {
   handover_.end();
   caching_.restart(group_.id(), group_.leads() ? group_.raft().term() : Term(), now);
   term_ = TermState();
@@ -91,11 +91,11 @@ void GroupGate::restart(Instant now) {
 // Returns true if entries must be checked with may_pass() before they are proposed. A new leader
 // checks all entries until it knows whether earlier leaders granted cache leases. Such leases may
 // exist even if caching is off on this node.
-bool GroupGate::is_guarded() const {
+bool GroupCacheGate::is_guarded() const {
   return !term_.is_known || caching_.home().watches(group_.id());
 }
 
-bool GroupGate::may_pass(EntrySource source, std::string_view payload, Instant now) {
+bool GroupCacheGate::may_pass(EntrySource source, std::string_view payload, Instant now) {
   coherence::CacheHome& home = caching_.home();
   bool passes = know_earlier_leaders();
   if (passes && home.watches(group_.id())) {
@@ -109,7 +109,7 @@ bool GroupGate::may_pass(EntrySource source, std::string_view payload, Instant n
   return passes;
 }
 
-coherence::TouchedLines GroupGate::touched_by(std::string_view payload) const {
+coherence::TouchedLines GroupCacheGate::touched_by(std::string_view payload) const {
   coherence::TouchedLines touched;
   state::BatchReader reader(payload);
   for (state::BatchCommand command; reader.next(command);) {
@@ -119,7 +119,7 @@ coherence::TouchedLines GroupGate::touched_by(std::string_view payload) const {
   return touched;
 }
 
-void GroupGate::passed(EntrySource source, const Result<Index>& index) {
+void GroupCacheGate::passed(EntrySource source, const Result<Index>& index) {
   const Admission admission = std::exchange(term_.admissions[static_cast<size_t>(source)], {});
   if (admission.is_open) {
     coherence::CacheHome& home = caching_.home();
@@ -131,7 +131,7 @@ void GroupGate::passed(EntrySource source, const Result<Index>& index) {
   }
 }
 
-void GroupGate::on_applied() {
+void GroupCacheGate::on_applied() {
   if (group_.leads() && caching_.home().watches(group_.id())) {
     caching_.home().applied(group_.id(), group_.applied());
   }
@@ -139,7 +139,7 @@ void GroupGate::on_applied() {
 
 // The group's log records the longest duration of any cache lease granted so far. A new leader's
 // copy of this value is up to date once the leader has applied an entry of its own term.
-bool GroupGate::know_earlier_leaders() {
+bool GroupCacheGate::know_earlier_leaders() {
   if (term_.is_known) {
     return true;
   }
@@ -155,7 +155,7 @@ bool GroupGate::know_earlier_leaders() {
   return true;
 }
 
-bool GroupGate::may_be_kept(Instant now) {
+bool GroupCacheGate::may_be_kept(Instant now) {
   const coherence::State* const marks = marks_of(group_.machine());
   if (!know_earlier_leaders() || marks == nullptr) {
     return false;
@@ -175,7 +175,7 @@ bool GroupGate::may_be_kept(Instant now) {
   return group_.applied() >= term_.unwatched;
 }
 
-void GroupGate::mark_log(Instant now) {
+void GroupCacheGate::mark_log(Instant now) {
   if (now - term_.marked_at < kMarkTimeout && term_.marked_at != Instant()) {
     return;
   }
@@ -189,7 +189,7 @@ void GroupGate::mark_log(Instant now) {
   group_.writes().add(command, ignore, now + kMarkTimeout);
 }
 
-void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& answer) {
+void GroupCacheGate::write_fill(const WaitingRead& read, Stamp time, std::string& answer) {
   const Instant now = context_.clock.now();
   coherence::FillHeader fill;
   const state::AnyMachine* const machine = group_.machine().service(read.service);
@@ -198,7 +198,7 @@ void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& ans
   // must have routed the query by the region's current settings (state/routing.h).
   if (group_.machine().is_current(state::take_routing(query)) && caching_.may_keep(read.keeper) &&
       machine != nullptr && group_.raft().lease_read(now).has_value()) {
-    const std::optional<coherence::Cacheable> cacheable =
+    const std::optional<coherence::CacheableResponse> cacheable =
         context_.options.cache.rules.cacheable(read.service, *machine, query, time);
     if (cacheable.has_value() && may_be_kept(now)) {
       fill = caching_.fill(group_.id(), *cacheable, read.keeper);
@@ -207,27 +207,27 @@ void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& ans
   coherence::encode(fill, answer);
 }
 
-void GroupGate::forbid_caching(WaitingRead& read) {
+void GroupCacheGate::forbid_caching(WaitingRead& read) {
   if (!read.keeper.none()) {
     read.done = CacheProtocol::without_keeping(std::move(read.done));
   }
 }
 
-Result<bool> GroupGate::prepare_transfer(NodeId target, Instant now) {
-  const CacheHandover::HandoverState step =
+Result<bool> GroupCacheGate::prepare_transfer(NodeId target, Instant now) {
+  const PreTransferFlush::FlushState step =
       handover_.begin(caching_.store(), group_.id(), target, now);
-  if (step == CacheHandover::HandoverState::kRefused) {
+  if (step == PreTransferFlush::FlushState::kRefused) {
     return Status(Code::kUnavailable, "cached values cannot be written back to their store now");
   }
-  return step == CacheHandover::HandoverState::kReady;
+  return step == PreTransferFlush::FlushState::kReady;
 }
 
-void GroupGate::on_transfer() {
+void GroupCacheGate::on_transfer() {
   handover_.end();
   caching_.store().hand_over(group_.id(), true);
 }
 
-void GroupGate::tick(Instant now) {
+void GroupCacheGate::tick(Instant now) {
   coherence::HomeStore& store = caching_.store();
   if (!store.is_handed_over(group_.id())) {
     return;
@@ -241,7 +241,7 @@ void GroupGate::tick(Instant now) {
 }
 
 // The cast is safe because every gate comes from NodeCache::make_gate().
-GroupGate& gate_of(Group& group) { return static_cast<GroupGate&>(group.cache_gate()); }
+GroupCacheGate& gate_of(Group& group) { return static_cast<GroupCacheGate&>(group.cache_gate()); }
 
 CacheProtocol::Settings caching_settings(const Options& options, const state::Registry& registry,
                                          uint64_t incarnation) {
@@ -260,7 +260,7 @@ NodeCache::NodeCache(Context& context, const Dependencies& deps, state::Proposer
       caching_(*this, proposer, caching_settings(context.options, registry, incarnation)) {}
 
 std::unique_ptr<CacheGate> NodeCache::make_gate(Group& group) {
-  return std::make_unique<GroupGate>(context_, caching_, group);
+  return std::make_unique<GroupCacheGate>(context_, caching_, group);
 }
 
 bool NodeCache::is_certain(GroupId id) {

@@ -12,7 +12,7 @@
 #include "base/time.h"
 #include "coherence/home_store.h"
 #include "node/cache/cache_protocol.h"
-#include "node/cache/home_calls.h"
+#include "node/cache/home_call_queue.h"
 #include "node/runtime/context.h"
 #include "node/serving/cache_gate.h"
 
@@ -26,32 +26,32 @@ namespace quorate::node {
 //                                              \--> timeout: this node remains the leader
 //
 // After a timeout, further transfers of the group are rejected for kPause.
-class CacheHandover {
+class PreTransferFlush {
  public:
   static constexpr Duration kTimeout = Duration::seconds(2);
   // How long to wait after a failed handover before the next attempt. The wait is long because each
   // attempt may block writes to the cache.
   static constexpr Duration kPause = Duration::seconds(30);
 
-  enum class HandoverState : uint8_t { kReady, kSaving, kRefused };
+  enum class FlushState : uint8_t { kReady, kSaving, kRefused };
 
   // Starts saving the group's write-back caches before the leadership moves to `transferee`.
   // REQUIRES: this node leads the group.
-  [[nodiscard]] HandoverState begin(coherence::HomeStore& store, GroupId group, NodeId transferee,
-                                    Instant now) {
+  [[nodiscard]] FlushState begin(coherence::HomeStore& store, GroupId group, NodeId transferee,
+                                 Instant now) {
     if (store.unsaved(group) == 0) {
-      return HandoverState::kReady;
+      return FlushState::kReady;
     }
     if (is_saving()) {
-      return HandoverState::kSaving;
+      return FlushState::kSaving;
     }
     if (now < again_) {
-      return HandoverState::kRefused;
+      return FlushState::kRefused;
     }
     store.hand_over(group, true);
     transferee_ = transferee;
     until_ = now + kTimeout;
-    return HandoverState::kSaving;
+    return FlushState::kSaving;
   }
 
   // Returns the next leader once the group's write-back caches have no unsaved values, so that the
@@ -80,14 +80,14 @@ class CacheHandover {
 class Group;
 class PeerOutboxes;
 class Replicas;
-class Requests;
+class RequestDispatcher;
 class TurnScheduler;
 
 class NodeCache final : private CacheProtocolHost {
  public:
   struct Dependencies {
     Replicas& replicas;
-    Requests& requests;
+    RequestDispatcher& requests;
     PeerOutboxes& outboxes;
     TurnScheduler& turns;
     const Status& failure;  // the node's fatal disk error, if it has had one

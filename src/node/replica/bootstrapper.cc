@@ -87,8 +87,9 @@ void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
   const bool lived = stage == BootstrapStage::kSeenElection;
   const uint64_t partitions = reader.varint();
   const uint64_t groups = reader.varint();
-  const bool initial_member = std::any_of(options_.initial.begin(), options_.initial.end(),
-                                          [from](const Peer& peer) { return peer.id == from; });
+  const bool initial_member =
+      std::any_of(options_.initial.begin(), options_.initial.end(),
+                  [from](const PeerAddresses& peer) { return peer.id == from; });
   if ((!is_pending_ && !awaits_founders()) || (!lived && !initial_member) ||
       stage > BootstrapStage::kBootstrapped || !reader.done() || partitions == 0 ||
       partitions > groups || groups > kSlots) {
@@ -162,7 +163,7 @@ bool Bootstrapper::agree_on_size(bool has_groups, uint32_t groups, uint32_t part
 
 std::vector<NodeId> Bootstrapper::awaited() const {
   std::vector<NodeId> silent;
-  for (const Peer& peer : options_.initial) {
+  for (const PeerAddresses& peer : options_.initial) {
     if (awaits_founders() && peer.id != options_.id &&
         std::find(ready_.begin(), ready_.end(), peer.id) == ready_.end()) {
       silent.push_back(peer.id);
@@ -180,7 +181,7 @@ std::optional<meta::Bootstrap> Bootstrapper::first_map() const {
   bootstrap.settings.identity = mix64(options_.seed) | 1;
   bootstrap.settings.replication = options_.replication_factor;
   bootstrap.groups = storage_.identity().groups;
-  for (const Peer& peer : options_.initial) {
+  for (const PeerAddresses& peer : options_.initial) {
     meta::NodeSpec spec;
     spec.id = peer.id;
     spec.addresses = {peer.address, peer.http_address, peer.resp_address};

@@ -42,7 +42,7 @@ state::BatchCommand command_at(const raft::Entry& entry, uint32_t position) {
 
 }  // namespace
 
-Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
+Group::Group(GroupId id, uint64_t birth, const raft::Options& options, InitialReplicaState state,
              Dependencies wiring)
     : context_(wiring.log.context),
       owner_(wiring.owner),
@@ -64,7 +64,7 @@ Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaSt
 }
 
 // A long command may be paused halfway. Abort it first, because it holds references to its log
-// entry and to the Speculation, which are destroyed with the group's members.
+// entry and to the SpeculativeExecutor, which are destroyed with the group's members.
 Group::~Group() { state_.stop(); }
 
 // ---- inputs -------------------------------------------------------------------------------------
@@ -93,7 +93,7 @@ void Group::step(const raft::SingleAppend& append, NodeId from, Instant now) {
   }
 }
 
-void Group::step(const raft::Acknowledgement& answer, NodeId from, Instant now) {
+void Group::step(const raft::AppendAck& answer, NodeId from, Instant now) {
   if (!log_.raft().acknowledged(answer, from, now)) {
     return step_from(from, raft::to_message(answer), now);
   }
@@ -306,7 +306,7 @@ void Group::handle_readys(Instant now) {
 
 void Group::handle(raft::Ready& ready, Instant now) {
   log_.carry_out(ready);
-  for (const raft::ReadReady& read : ready.reads) {
+  for (const raft::ReadIndexResult& read : ready.reads) {
     if (read.ok) {
       guard_.mark().learn(std::max(read.index, log_.commit()));
     }
@@ -316,10 +316,10 @@ void Group::handle(raft::Ready& ready, Instant now) {
     log_.add_reads(ready.log_reads);
     mark_dirty();
   }
-  for (const raft::SnapshotRead& read : ready.snapshot_reads) {
+  for (const raft::SnapshotReadRequest& read : ready.snapshot_reads) {
     sender_.serve(read, now);
   }
-  for (raft::SnapshotWrite& write : ready.snapshot_writes) {
+  for (raft::SnapshotWriteRequest& write : ready.snapshot_writes) {
     installer_.store(std::move(write));
   }
   if (ready.role_changed) {
@@ -331,7 +331,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
       // Followers report in their responses to heartbeats, which are four intervals apart under
       // load. The rest is a margin.
       writes_.flow_control() =
-          FlowControl(context_.options.raft.heartbeat_interval * 6 + raft().round_trip() * 2);
+          ApplyLagThrottle(context_.options.raft.heartbeat_interval * 6 + raft().round_trip() * 2);
       expiry_.leases().begin(now);
     } else {
       expiry_.leases().end();
@@ -418,7 +418,7 @@ std::optional<PausedCommand> Group::paused_command() const {
   if (!state_.is_occupied()) {
     return std::nullopt;
   }
-  const Speculation* const speculation = writes_.speculation();
+  const SpeculativeExecutor* const speculation = writes_.speculation();
   if (speculation != nullptr && !speculation->is_over()) {
     return PausedCommand{state_.occupied_since(), speculation->command()};
   }
@@ -462,7 +462,7 @@ void Group::fetch_ahead(int step) {
 // Applies committed entries for a limited time. Returns true if entries are left that can be
 // applied in the next iteration of the event loop.
 bool Group::apply(Instant now) {
-  const Speculation* const speculation = writes_.speculation();
+  const SpeculativeExecutor* const speculation = writes_.speculation();
   if (state_.is_rebuilding() || state_.is_halted() ||
       (speculation != nullptr && !speculation->is_over())) {
     return false;
@@ -540,7 +540,7 @@ bool Group::apply_entry(const raft::Entry& entry) {
   if (is_watched && state_.is_between_entries() && halt_before(entry)) {
     return false;
   }
-  const CrashGuard::ApplyScope scope(guard_, entry.index);
+  const CrashLoopGuard::ApplyScope scope(guard_, entry.index);
   state_.begin_entry(entry);
   state::AnswerSink* const proposers = writes_.begin_entry(entry);
   const Status status =
@@ -726,13 +726,13 @@ void Group::compare_state() {
     return;
   }
   switch (state_check_.judge(machine().digest())) {
-    case StateCheck::Verdict::kEqual: break;
-    case StateCheck::Verdict::kOtherHistory: owner_.on_diverged(*this); break;
-    case StateCheck::Verdict::kMismatch: ++context_.counters.checksum_mismatches; break;
+    case DivergenceCheck::Verdict::kEqual: break;
+    case DivergenceCheck::Verdict::kOtherHistory: owner_.on_diverged(*this); break;
+    case DivergenceCheck::Verdict::kMismatch: ++context_.counters.checksum_mismatches; break;
   }
 }
 
-// ---- StateCheck ---------------------------------------------------------------------------------
+// ---- DivergenceCheck ----------------------------------------------------------------------------
 
 std::string encode(const StateDigest& mark) {
   std::string bytes;
@@ -753,23 +753,23 @@ bool decode(std::string_view bytes, StateDigest& mark) {
   return reader.done() && !mark.applied.none();
 }
 
-bool StateCheck::is_due(Index applied) {
-  if (applied.none() || (applied == told_ && repeats_ == 0)) {
+bool DivergenceCheck::is_due(Index applied) {
+  if (applied.none() || (applied == notified_index_ && repeats_ == 0)) {
     return false;
   }
-  if (applied == told_) {
+  if (applied == notified_index_) {
     --repeats_;
   }
-  told_ = applied;
+  notified_index_ = applied;
   return true;
 }
 
-bool StateCheck::expect(const StateDigest& mark) {
+bool DivergenceCheck::expect(const StateDigest& mark) {
   expected_ = mark;
   return mark.last >= recovered_;
 }
 
-StateCheck::Verdict StateCheck::judge(uint64_t digest) {
+DivergenceCheck::Verdict DivergenceCheck::judge(uint64_t digest) {
   ASSERT(!expected_.applied.none());
   const bool is_equal = digest == expected_.digest;
   expected_ = {};

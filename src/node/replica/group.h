@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Group: one replica on this node. It drives raft::Node and the GroupMachine, which do no I/O
-// themselves. Its components (GroupLog, GroupState, Writes, Queries, ExpiryDriver) own the state,
-// and the Group passes events between them.
+// themselves. Its components (GroupLog, GroupState, WritePath, ReadPath, ExpiryDriver) own the
+// state, and the Group passes events between them.
 //
-//   commands --> Writes ---\                 /--> messages (PeerOutboxes)
+//   commands -> WritePath -\                 /--> messages (PeerOutboxes)
 //   messages ---------------+--> GroupLog --+---> entries (WAL) --> on_persisted() --> messages
-//   time --> ExpiryDriver -/                 \--> commit --> GroupState --> answers, Queries
+//   time --> ExpiryDriver -/                 \--> commit --> GroupState --> answers, ReadPath
 //
 // Everything runs on the node's event loop. Inputs only mark the group as dirty; work() then runs
 // once per iteration of the loop (a "turn") and does all pending work. A callback may re-enter with
@@ -25,13 +25,13 @@
 #include "base/status.h"
 #include "node/replica/snapshots.h"
 #include "node/replica/turn_scheduler.h"
-#include "node/runtime/crash_guard.h"
+#include "node/runtime/crash_loop_guard.h"
 #include "node/runtime/ticker.h"
 #include "node/serving/cache_gate.h"
 #include "node/serving/expiry.h"
-#include "node/serving/queries.h"
+#include "node/serving/read_path.h"
 #include "node/serving/upcalls.h"
-#include "node/serving/writes.h"
+#include "node/serving/write_path.h"
 #include "node/storage/group_log.h"
 #include "node/storage/group_state.h"
 #include "raft/node.h"
@@ -68,7 +68,7 @@ struct PausedCommand {
   state::BatchCommand command;  // its body is valid only until the event loop continues
 };
 
-// StateCheck: followers compare their state with their leader's, about once a second.
+// DivergenceCheck: followers compare their state with their leader's, about once a second.
 //
 // Equal logs produce equal states, so the check finds nothing in a healthy cluster. It detects
 // disks that were rolled back to an older copy. A group that has lost entries may elect a leader in
@@ -92,13 +92,13 @@ struct StateDigest {
 [[nodiscard]] std::string encode(const StateDigest& mark);
 [[nodiscard]] bool decode(std::string_view bytes, StateDigest& mark);
 
-class StateCheck {
+class DivergenceCheck {
  public:
   enum class Verdict : uint8_t { kEqual, kOtherHistory, kMismatch };
 
   // `recovered` is the commit index that the replica found on disk at startup. The log of any later
   // leader must be at least that long; expect() uses this to detect lost entries.
-  explicit StateCheck(Index recovered) : recovered_(recovered) {}
+  explicit DivergenceCheck(Index recovered) : recovered_(recovered) {}
 
   // ---- leader -----------------------------------------------------------------------------------
   // Returns true if the leader should now send its digest (a StateDigest) to a follower, because
@@ -122,7 +122,7 @@ class StateCheck {
   static constexpr int kRepeats = 5;
 
   const Index recovered_;
-  Index told_;
+  Index notified_index_;
   int repeats_ = kRepeats;
   StateDigest expected_;  // `applied` is zero if no mark is pending
   bool was_equal_ = false;
@@ -130,13 +130,15 @@ class StateCheck {
 
 // The initial state of a replica: its recovered log, and the state machine and timestamp restored
 // from the snapshot that precedes this log.
-struct ReplicaState {
+struct InitialReplicaState {
   raft::RestoredState log;
   std::unique_ptr<state::GroupMachine> machine;
   Stamp stamp;
 };
 
-class Group final : public Tickable, private GroupTurn, private SnapshotInstaller::Delegate {
+class Group final : public Tickable,
+                    private GroupSchedulerHandle,
+                    private SnapshotInstaller::Delegate {
  public:
   // Receives the events that concern more than this group.
   class Delegate {
@@ -157,18 +159,18 @@ class Group final : public Tickable, private GroupTurn, private SnapshotInstalle
     GroupLog::Dependencies log;
     TurnScheduler& turns;
     const Peers& peers;
-    RequestRouter& router;
+    RequestRerouter& router;
     UniqueFunction<std::unique_ptr<CacheGate>(Group&)> make_gate;
   };
 
-  Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
+  Group(GroupId id, uint64_t birth, const raft::Options& options, InitialReplicaState state,
         Dependencies wiring);
   ~Group() override;
 
   // ---- inputs -----------------------------------------------------------------------------------
   void step(raft::Message&& message, Instant now);
   void step(const raft::SingleAppend& append, NodeId from, Instant now);
-  void step(const raft::Acknowledgement& answer, NodeId from, Instant now);
+  void step(const raft::AppendAck& answer, NodeId from, Instant now);
   void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
                     Instant now);
   void query(WaitingRead read, state::ReadMode mode);
@@ -203,8 +205,8 @@ class Group final : public Tickable, private GroupTurn, private SnapshotInstalle
   // Fails all waiting requests. Called before the replica is destroyed.
   void abandon();
 
-  // On a leader, returns the state digest that followers compare with their own (see StateCheck),
-  // or nothing if no comparison is due.
+  // On a leader, returns the state digest that followers compare with their own (see
+  // DivergenceCheck), or nothing if no comparison is due.
   [[nodiscard]] std::optional<StateDigest> state_mark();
   void repeat_state_mark() { state_check_.repeat(); }
   void on_state_mark(const StateDigest& mark, NodeId from);
@@ -235,11 +237,11 @@ class Group final : public Tickable, private GroupTurn, private SnapshotInstalle
 
   // ---- parts and views --------------------------------------------------------------------------
   [[nodiscard]] GroupLog& log() { return log_; }
-  [[nodiscard]] Writes& writes() { return writes_; }
-  [[nodiscard]] Queries& queries() { return queries_; }
+  [[nodiscard]] WritePath& writes() { return writes_; }
+  [[nodiscard]] ReadPath& queries() { return queries_; }
   [[nodiscard]] CacheGate& cache_gate() { return *gate_; }
   [[nodiscard]] const GroupState& state() const { return state_; }
-  [[nodiscard]] const CrashGuard& crash_guard() const { return guard_; }
+  [[nodiscard]] const CrashLoopGuard& crash_guard() const { return guard_; }
   [[nodiscard]] GroupId id() const { return log_.id(); }
   [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
   [[nodiscard]] const state::GroupMachine& machine() const { return state_.machine(); }
@@ -252,10 +254,10 @@ class Group final : public Tickable, private GroupTurn, private SnapshotInstalle
   [[nodiscard]] std::optional<PausedCommand> paused_command() const;
 
  private:
-  // The implementation of GroupTurn.
+  // The implementation of GroupSchedulerHandle.
   void mark_dirty() override { turns_.mark_dirty(*this); }
   [[nodiscard]] bool hold() override { return turns_.hold(*this); }
-  [[nodiscard]] ProposalRounds& rounds() override { return turns_.rounds(); }
+  [[nodiscard]] BatchingPolicy& rounds() override { return turns_.rounds(); }
 
   void step_from(NodeId from, raft::Message message, Instant now);
   void after_step();
@@ -281,15 +283,15 @@ class Group final : public Tickable, private GroupTurn, private SnapshotInstalle
   Delegate& owner_;
   TurnScheduler& turns_;
   Storage& storage_;
-  RequestRouter& router_;
+  RequestRerouter& router_;
   GroupLog log_;
   GroupState state_;
-  CrashGuard guard_;
+  CrashLoopGuard guard_;
   const std::unique_ptr<CacheGate> gate_;
   ExpiryDriver expiry_;
-  Queries queries_;
-  Writes writes_;
-  StateCheck state_check_;
+  ReadPath queries_;
+  WritePath writes_;
+  DivergenceCheck state_check_;
   Instant ticked_at_;
   // The state machine's wake_count() when it was last checked. If the count has changed, an applied
   // entry may unblock clients that are waiting on other nodes.

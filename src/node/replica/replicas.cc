@@ -103,7 +103,7 @@ void Replicas::destroy(GroupId id) {
   deps_.turns.schedule();
 }
 
-Group& Replicas::add(GroupId id, ReplicaState state) {
+Group& Replicas::add(GroupId id, InitialReplicaState state) {
   ReplicaSlot& slot = slots_[id.value()];
   ASSERT(slot.group == nullptr, "this node already has a replica of the group");
   slot.birth = ++births_;
@@ -164,10 +164,10 @@ bool Replicas::join() {
 void Replicas::found(bool is_late) {
   // The meta group's Bootstrap command computes the same placement from the same input, so the
   // replicas start out where the cluster map wants them.
-  meta::PlacementRules rules;
+  meta::PlacementInput rules;
   rules.seed = deps_.storage.identity().cluster_id;
   rules.replication = context_.options.replication_factor;
-  for (const Peer& peer : context_.options.initial) {
+  for (const PeerAddresses& peer : context_.options.initial) {
     rules.nodes.push_back({peer.id});
   }
   std::sort(rules.nodes.begin(), rules.nodes.end(),
@@ -200,7 +200,7 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
   }
   const raft::Entry first{Index(1), Term(1), raft::EntryKind::kConfig, Stamp(),
                           Buffer::adopt(raft::encode(change))};
-  const wal::State state{Term(1), NodeId(), Index(1)};
+  const wal::StoredHardState state{Term(1), NodeId(), Index(1)};
   const wal::Record record{first.index, first.term, static_cast<uint8_t>(first.kind), first.at,
                            first.payload};
   deps_.storage.wal().append(id, &state, {&record, 1});
@@ -338,11 +338,11 @@ void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
   }
 }
 
-// Each leader sends its state digest to one follower, which compares it with its own (StateCheck).
-// The digest goes through the ordered outbox, so that it arrives after the entries that it covers.
-// A follower whose state differs may discard its replica, and then cannot vote until it has caught
-// up. So only one follower is checked at a time, and none if the group would lose its majority
-// without it.
+// Each leader sends its state digest to one follower, which compares it with its own
+// (DivergenceCheck). The digest goes through the ordered outbox, so that it arrives after the
+// entries that it covers. A follower whose state differs may discard its replica, and then cannot
+// vote until it has caught up. So only one follower is checked at a time, and none if the group
+// would lose its majority without it.
 void Replicas::send_state_marks() {
   if (context_.now < marks_at_) {
     return;
@@ -389,7 +389,7 @@ void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
     return;  // placement has not created the replica yet, or has removed it
   }
   // Fast path: the two most frequent messages are decoded without building a raft::Message.
-  raft::Acknowledgement answer;
+  raft::AppendAck answer;
   if (raft::decode(bytes.view(), answer)) {
     ++context_.counters.messages_received;
     return here->step(answer, from, context_.now);
@@ -480,14 +480,14 @@ void Replicas::give_up_leadership() {
 // - It reaches more nodes. A node cannot serve a group whose leader it does not reach.
 // Both comparisons are relative: if all disks are slow, or a node is down for all, no leader moves.
 void Replicas::yield_to_better_leaders() {
-  const NodeReport own = deps_.peers.report_of(context_.options.id);
+  const HeartbeatReport own = deps_.peers.report_of(context_.options.id);
   const auto is_faster = [&](NodeId peer) {
-    const NodeReport other = deps_.peers.report_of(peer);
+    const HeartbeatReport other = deps_.peers.report_of(peer);
     return own.is_slower_than(other, kSlowDiskFactor) && !other.is_behind &&
            !other.reaches_fewer_than(own) && deps_.peers.is_alive(peer);
   };
   const auto is_better = [&](NodeId peer) {
-    const NodeReport other = deps_.peers.report_of(peer);
+    const HeartbeatReport other = deps_.peers.report_of(peer);
     return is_faster(peer) ||
            (own.reaches_fewer_than(other) && other.can_succeed(own) && deps_.peers.is_alive(peer));
   };
@@ -681,7 +681,7 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storag
   return settled;
 }
 
-raft::HardState hard_state_of(const wal::State& state) {
+raft::HardState hard_state_of(const wal::StoredHardState& state) {
   return {state.term, state.vote, state.commit};
 }
 
@@ -871,7 +871,7 @@ void ReplicaLoader::discard_group(const wal::RecoveredGroup& log) {
   // Remove old snapshot files, which could otherwise seem newer than the leader's snapshot.
   storage_.snapshots().remove_group(log.group);
   // Keep the term and the vote, so that the replica never votes twice in one term.
-  const wal::State kept = log.state;
+  const wal::StoredHardState kept = log.state;
   storage_.wal().append(log.group, &kept, {});
 }
 

@@ -33,7 +33,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
    public:
     [[nodiscard]] virtual std::unique_ptr<Group> make_group(GroupId id, uint64_t birth,
                                                             const raft::Options& options,
-                                                            ReplicaState state) = 0;
+                                                            InitialReplicaState state) = 0;
     // Called when the role, leader, term or configuration of the group has changed.
     virtual void on_role_changed(GroupId id) = 0;
     // Called when the replica has been destroyed. Its pending `reads` should be forwarded to other
@@ -74,7 +74,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   // ---- for recovery -----------------------------------------------------------------------------
   // Makes find() and add() accept the group ids from 0 to `last`.
   void make_room(size_t last);
-  Group& add(GroupId id, ReplicaState state);
+  Group& add(GroupId id, InitialReplicaState state);
   [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const;
   // Records that the removal of this group's replica is durable. If the node's identity file bars
   // the replica from voting because it may have lost data, trust_recovered() can now lift that bar.

@@ -259,7 +259,7 @@ bool SnapshotTaker::is_log_needed() const {
 
 // ---- sending ------------------------------------------------------------------------------------
 
-void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
+void SnapshotSender::serve(const raft::SnapshotReadRequest& read, Instant now) {
   std::unique_ptr<wal::SnapshotReader>& reader = readers_[read.peer];
   const bool wrong = reader != nullptr && !read.index.none() && reader->info().index != read.index;
   if (reader == nullptr || wrong || (read.index.none() && read.offset == 0)) {
@@ -319,7 +319,7 @@ void SnapshotSender::drop_idle() {
 
 SnapshotInstaller::~SnapshotInstaller() = default;
 
-void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
+void SnapshotInstaller::store(raft::SnapshotWriteRequest&& write) {
   if (busy()) {
     return;  // a complete snapshot is being installed; the leader will retry
   }
@@ -343,7 +343,7 @@ void SnapshotInstaller::set_finishing(bool finishing) {
 
 // Resumes an interrupted transfer: if part of this snapshot is already on disk, tells the leader to
 // continue after it, and returns true.
-bool SnapshotInstaller::goes_on(const raft::SnapshotWrite& first) {
+bool SnapshotInstaller::goes_on(const raft::SnapshotWriteRequest& first) {
   const raft::SnapshotMeta& meta = first.snapshot;
   if (first.offset != 0 || first.last || storing_) {
     return false;
@@ -356,7 +356,7 @@ bool SnapshotInstaller::goes_on(const raft::SnapshotWrite& first) {
   return true;
 }
 
-void SnapshotInstaller::stored(const raft::SnapshotWrite& write, const Status& status) {
+void SnapshotInstaller::stored(const raft::SnapshotWriteRequest& write, const Status& status) {
   storing_ = false;
   const raft::SnapshotMeta& meta = write.snapshot;
   if (!status.ok()) {
@@ -378,7 +378,7 @@ void SnapshotInstaller::stored(const raft::SnapshotWrite& write, const Status& s
   turn_.mark_dirty();
 }
 
-void SnapshotInstaller::finish_store(const raft::SnapshotWrite& last) {
+void SnapshotInstaller::finish_store(const raft::SnapshotWriteRequest& last) {
   wal::SnapshotInfo info = info_of(log_.id(), last.snapshot);
   info.crc = last.checksum;
   storage_.snapshots().receive_finish(

@@ -32,13 +32,14 @@ class Storage;
 // to the node and the group.
 class SnapshotJob {
  public:
-  SnapshotJob(Context& context, Storage& storage, GroupTurn& turn, GroupLog& log, GroupState& state)
+  SnapshotJob(Context& context, Storage& storage, GroupSchedulerHandle& turn, GroupLog& log,
+              GroupState& state)
       : context_(context), storage_(storage), turn_(turn), log_(log), state_(state) {}
 
  protected:
   Context& context_;
   Storage& storage_;
-  GroupTurn& turn_;
+  GroupSchedulerHandle& turn_;
   GroupLog& log_;
   GroupState& state_;
 };
@@ -58,7 +59,7 @@ class SnapshotTaker : private SnapshotJob {
   void request() { is_requested_ = true; }
   [[nodiscard]] bool is_requested() const { return is_requested_; }
   // True if snapshots cannot keep up: the group's log has grown to twice the size that triggers a
-  // snapshot. Writes are then throttled (SnapshotBacklog).
+  // snapshot. Writes are then throttled (SnapshotWriteThrottle).
   [[nodiscard]] bool is_behind() const { return is_behind_; }
   // Aborts the snapshot in progress, because the state machine is about to be replaced.
   void abandon() { stop(); }
@@ -98,7 +99,7 @@ class SnapshotTaker : private SnapshotJob {
 class SnapshotSender : private SnapshotJob {
  public:
   SnapshotSender(const SnapshotJob& job, SnapshotTaker& taker) : SnapshotJob(job), taker_(taker) {}
-  void serve(const raft::SnapshotRead& read, Instant now);
+  void serve(const raft::SnapshotReadRequest& read, Instant now);
   void drop(NodeId peer) { readers_.erase(peer); }
   // Closes the readers that no follower uses any more, because an open reader keeps its snapshot
   // file from being deleted.
@@ -131,7 +132,7 @@ class SnapshotInstaller : private SnapshotJob {
   SnapshotInstaller(const SnapshotJob& job, SnapshotTaker& taker, Delegate& owner)
       : SnapshotJob(job), taker_(taker), owner_(owner) {}
   ~SnapshotInstaller();
-  void store(raft::SnapshotWrite&& write);
+  void store(raft::SnapshotWriteRequest&& write);
 
  private:
   // Returns true while the snapshot's last piece is being written or the state machine is being
@@ -139,9 +140,9 @@ class SnapshotInstaller : private SnapshotJob {
   // value stays true and the node stops.
   [[nodiscard]] bool busy() const { return finishing_ || reader_ != nullptr; }
   void set_finishing(bool finishing);
-  [[nodiscard]] bool goes_on(const raft::SnapshotWrite& first);
-  void stored(const raft::SnapshotWrite& write, const Status& status);
-  void finish_store(const raft::SnapshotWrite& last);
+  [[nodiscard]] bool goes_on(const raft::SnapshotWriteRequest& first);
+  void stored(const raft::SnapshotWriteRequest& write, const Status& status);
+  void finish_store(const raft::SnapshotWriteRequest& last);
   void install(const raft::SnapshotMeta& meta);
   // Fails, and changes nothing, if the snapshot cannot be opened or is not the newest one.
   [[nodiscard]] Status begin_restore(const raft::SnapshotMeta& meta);

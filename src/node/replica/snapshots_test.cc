@@ -96,7 +96,7 @@ TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
     longest_log = std::max(longest_log, log_bytes() == UINT64_MAX ? 0 : log_bytes());
     return node_->counters().throttled_micros > 3'000'000;
   }));
-  EXPECT_GT(node_->write_stalls().total(WriteStall::kSnapshotBacklog).millis(), 0);
+  EXPECT_GT(node_->write_stalls().total(WriteStallReason::kSnapshotBacklog).millis(), 0);
   is_over = true;
   EXPECT_TRUE(run_until(Duration::seconds(5), [&] { return written == sent; }));
   EXPECT_LT(longest_log, 3 * node_->group(kGroup)->machine().memory_bytes());
@@ -107,7 +107,7 @@ TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
 }
 
 TEST(SnapshotBacklog, groups_with_overdue_snapshots_are_throttled_to_half_the_snapshot_rate) {
-  SnapshotBacklog backlog;
+  SnapshotWriteThrottle backlog;
   const Instant now = Instant() + Duration::seconds(10);
   backlog.on_snapshot_begun(now - Duration::seconds(2));
   backlog.on_snapshot_written(8'000, now);
@@ -116,7 +116,7 @@ TEST(SnapshotBacklog, groups_with_overdue_snapshots_are_throttled_to_half_the_sn
   EXPECT_EQ(backlog.write_rate_max(now), 2'000u);
   backlog.set_behind(GroupId(2), true);
   EXPECT_EQ(backlog.write_rate_max(now), 1'000u);
-  EXPECT_EQ(backlog.write_rate_max(now + SnapshotBacklog::kStalledAfter), 0u);
+  EXPECT_EQ(backlog.write_rate_max(now + SnapshotWriteThrottle::kStalledAfter), 0u);
 }
 
 }  // namespace

@@ -9,7 +9,7 @@
 namespace quorate::node {
 namespace {
 
-using Verdict = StateCheck::Verdict;
+using Verdict = DivergenceCheck::Verdict;
 
 StateDigest mark(uint64_t applied, uint64_t digest) {
   return {Term(3), Index(applied), Index(applied), digest};
@@ -31,24 +31,24 @@ TEST(state_check, a_digest_message_round_trips_and_arbitrary_bytes_are_handled_s
 }
 
 TEST(state_check, a_leader_sends_its_digest_after_new_entries_and_repeats_it_for_new_peers) {
-  StateCheck check{Index()};
-  const auto said = [&check](Index applied) {
+  DivergenceCheck check{Index()};
+  const auto digest_at = [&check](Index applied) {
     int times = 0;
     for (int second = 0; second < 20; ++second) {
       times += check.is_due(applied) ? 1 : 0;
     }
     return times;
   };
-  EXPECT_EQ(said(Index()), 0);
-  EXPECT_EQ(said(Index(7)), 6);
-  EXPECT_EQ(said(Index(7)), 0);
-  EXPECT_EQ(said(Index(8)), 1);
+  EXPECT_EQ(digest_at(Index()), 0);
+  EXPECT_EQ(digest_at(Index(7)), 6);
+  EXPECT_EQ(digest_at(Index(7)), 0);
+  EXPECT_EQ(digest_at(Index(8)), 1);
   check.repeat();
-  EXPECT_EQ(said(Index(8)), 5);
+  EXPECT_EQ(digest_at(Index(8)), 5);
 }
 
 TEST(state_check, a_wrong_state_digest_means_a_diverged_log_unless_an_earlier_digest_matched) {
-  StateCheck check{Index(4)};
+  DivergenceCheck check{Index(4)};
   EXPECT_FALSE(check.waits_for(Index(5)));
   ASSERT_TRUE(check.expect(mark(5, 55)));
   EXPECT_FALSE(check.waits_for(Index(4)));
@@ -62,7 +62,7 @@ TEST(state_check, a_wrong_state_digest_means_a_diverged_log_unless_an_earlier_di
 }
 
 TEST(state_check, a_leader_whose_log_ends_before_the_local_commit_index_has_lost_entries) {
-  StateCheck check{Index(4)};
+  DivergenceCheck check{Index(4)};
   EXPECT_FALSE(check.expect(mark(3, 33)));
   EXPECT_TRUE(check.expect(mark(4, 44)));
 }

@@ -211,7 +211,7 @@ void TurnScheduler::release_held() {
     // The groups in held_ delay their proposals to get larger batches. They wait until the groups
     // that proposed earlier have applied their entries. A group without a quorum never does, so a
     // timer limits the wait.
-    hold_timer_ = context_.timer.start(now + ProposalRounds::kWorthWaiting, [this] {
+    hold_timer_ = context_.timer.start(now + BatchingPolicy::kWorthWaiting, [this] {
       hold_timer_ = env::TimerId::kNone;
       release_held();
     });

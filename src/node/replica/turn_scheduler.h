@@ -12,7 +12,7 @@
 //
 // There is no fixed batching delay. A batch consists of the commands that arrived during the
 // previous sync or, if replication is fast, during the previous replication round (see
-// ProposalRounds).
+// BatchingPolicy).
 //
 // A callback that runs during a turn may destroy any group. The code that destroys a group must
 // call forget(). The loops over groups in this class therefore recheck their list after a callback.
@@ -29,7 +29,7 @@
 #include "node/runtime/context.h"
 #include "node/runtime/ticker.h"
 #include "node/serving/rounds.h"
-#include "node/storage/flush_queue.h"
+#include "node/storage/flush_wait_queue.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
@@ -119,7 +119,7 @@ class TurnScheduler {
     Delegate& owner;
     Ticker& ticks;
     ApplyListeners& listeners;
-    const FlushQueue& flushes;
+    const FlushWaitQueue& flushes;
     const Status& failure;  // the node's fatal disk error; no group runs once it is set
   };
 
@@ -147,7 +147,7 @@ class TurnScheduler {
   // Reschedules the groups that hold() has delayed, if the flush or replication round no longer
   // holds them back. Called after each event loop iteration, flush and heartbeat interval.
   void release_held();
-  [[nodiscard]] ProposalRounds& rounds() { return rounds_; }
+  [[nodiscard]] BatchingPolicy& rounds() { return rounds_; }
 
   // True if the groups with pending work, plus `more` additional groups, are too many to fit into
   // the CPU caches.
@@ -169,7 +169,7 @@ class TurnScheduler {
   std::vector<Group*> settling_;
   std::vector<Group*> again_;
   std::vector<Group*> held_;  // groups whose proposals wait for a flush or replication round
-  ProposalRounds rounds_;
+  BatchingPolicy rounds_;
   bool is_scheduled_ = false;
   bool crowded_ = false;  // advance() is working in blocks
   env::TimerId hold_timer_ = env::TimerId::kNone;

@@ -36,7 +36,7 @@ const Status kPassed(Code::kUnavailable,
 
 // To find a group's leader, the first queued command is sent alone, as a probe. Returns how long to
 // wait for its response before trying the next command: enough for an election and a commit.
-Duration probe_timeout(const ForwardRoutes& routes) {
+Duration probe_timeout(const ForwarderDelegate& routes) {
   return Duration::millis(600) + routes.round_trip() * 6;
 }
 
@@ -153,7 +153,7 @@ Result<ForwardedRequest> decode_request(std::string_view bytes, Instant now) {
   } else {
     request.user = static_cast<uint32_t>(reader.varint());
   }
-  const std::string_view key = reader.raw(state::CommandKey::kBytes);
+  const std::string_view key = reader.raw(state::IdempotencyKey::kBytes);
   request.level = reader.u8();
   const uint8_t mode = reader.u8();
   const uint8_t consistency = mode & ~kWantsNotification;
@@ -168,7 +168,7 @@ Result<ForwardedRequest> decode_request(std::string_view bytes, Instant now) {
   if (!reader.done() || !sane) {
     return Status(Code::kCorrupted, "cannot decode a forwarded request");
   }
-  request.key = state::CommandKey::from_bytes(key);
+  request.key = state::IdempotencyKey::from_bytes(key);
   request.mode.bound = Duration::micros(static_cast<int64_t>(bound));
   request.deadline = now + Duration::micros(static_cast<int64_t>(left));
   return request;

@@ -60,7 +60,7 @@ enum class ForwardKind : uint8_t {
   kQuery = 2,
   kHeartbeat = 3,
   kFetch = 5,         // a linearizable query with a cacheable response (cache_gate.h)
-  kHomeRead = 6,      // a cacheable read of an unreplicated cache entry (home_calls.h)
+  kHomeRead = 6,      // a cacheable read of an unreplicated cache entry (home_call_queue.h)
   kChange = 7,        // a write of an unreplicated cache entry, which bypasses the log
   kNotification = 8,  // tells a node that the group applied an entry; never retried
 };
@@ -72,7 +72,7 @@ struct ForwardedRequest {
   state::ServiceId service = {};
   SessionId session;
   uint64_t sequence = 0;
-  state::CommandKey key;
+  state::IdempotencyKey key;
   uint8_t level = 0;  // the format level that a replica needs to apply the command
   state::ReadMode mode;
   uint32_t user = 0;  // see Query::user
@@ -120,9 +120,9 @@ struct ForwardAnswer {
 [[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);
 
 // The interface through which Forwarder and Retrier call back into the local node.
-class ForwardRoutes {
+class ForwarderDelegate {
  public:
-  virtual ~ForwardRoutes() = default;
+  virtual ~ForwarderDelegate() = default;
   // Serves the request on this node if possible. If not, returns false and does not modify
   // `request`.
   [[nodiscard]] virtual bool serve_here(ForwardedRequest& request) = 0;
@@ -153,7 +153,7 @@ class ForwardRoutes {
 // Chooses the node to which a request goes.
 class TargetSelector {
  public:
-  TargetSelector(ForwardRoutes& routes, NodeId self) : routes_(routes), self_(self) {}
+  TargetSelector(ForwarderDelegate& routes, NodeId self) : routes_(routes), self_(self) {}
 
   // Returns the node to try next: the group's leader if it is known, and otherwise a different
   // replica for each attempt. Returns zero if there is no other node to try.
@@ -164,7 +164,7 @@ class TargetSelector {
   void forget(GroupId group) { hints_.erase(group); }
 
  private:
-  ForwardRoutes& routes_;
+  ForwarderDelegate& routes_;
   const NodeId self_;
   // Leader hints from kNotLeader responses, for groups without a replica on this node.
   std::unordered_map<GroupId, NodeId> hints_;
@@ -172,7 +172,7 @@ class TargetSelector {
 
 class Forwarder {
  public:
-  Forwarder(ForwardRoutes& routes, NodeId self)
+  Forwarder(ForwarderDelegate& routes, NodeId self)
       : routes_(routes), self_(self), targets_(routes, self) {}
   Forwarder(const Forwarder&) = delete;
   Forwarder& operator=(const Forwarder&) = delete;
@@ -236,7 +236,7 @@ class Forwarder {
   [[nodiscard]] bool end_probe(const ForwardedRequest& request);
   void end(ForwardedRequest& request, const Status& status);
 
-  ForwardRoutes& routes_;
+  ForwarderDelegate& routes_;
   const NodeId self_;
   TargetSelector targets_;
   Requests parked_;  // waiting requests other than commands, whose order does not matter
@@ -277,7 +277,7 @@ class Retrier {
   };
 
   // The references must outlive the Retrier.
-  Retrier(ForwardRoutes& routes, const state::Registry& registry, Counters& counters,
+  Retrier(ForwarderDelegate& routes, const state::Registry& registry, Counters& counters,
           SessionIdentity self)
       : routes_(routes),
         registry_(registry),
@@ -316,7 +316,7 @@ class Retrier {
   void refuse(uint32_t number, const Status& status);
   void end(uint32_t number, const ForwardAnswer& answer);
 
-  ForwardRoutes& routes_;
+  ForwarderDelegate& routes_;
   const state::Registry& registry_;
   Counters& counters_;
   const SessionIdentity self_;

@@ -21,7 +21,7 @@ ForwardedRequest sample() {
   request.session = SessionId(9);
   request.sequence = 11;
   request.user = 0xdeadbeef;
-  request.key = state::CommandKey::of("key");
+  request.key = state::IdempotencyKey::of("key");
   request.mode = {state::Consistency::kBounded, Duration::millis(5)};
   request.body = "body";
   return request;
@@ -36,7 +36,7 @@ TEST(forward_codec, a_request_round_trips) {
   EXPECT_EQ(back->service, state::ServiceId::kLock);
   EXPECT_EQ(back->session, SessionId(9));
   EXPECT_EQ(back->user, 0xdeadbeef);
-  EXPECT_EQ(back->key, state::CommandKey::of("key"));
+  EXPECT_EQ(back->key, state::IdempotencyKey::of("key"));
   EXPECT_EQ(back->mode.consistency, state::Consistency::kBounded);
   EXPECT_EQ(back->mode.bound, Duration::millis(5));
   EXPECT_EQ(back->body, "body");
@@ -109,12 +109,12 @@ TEST(forward_codec, damaged_bytes_are_refused) {
 }
 
 // A cluster of fake nodes. Calls are recorded, and the test responds to them.
-class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
+class ForwarderTest : public ::testing::Test, protected ForwarderDelegate {
  protected:
   struct Call {
     NodeId target;
     std::string body;
-    state::CommandKey key;
+    state::IdempotencyKey key;
     UniqueFunction<void(const Status&, std::string_view)> done;
   };
 
@@ -151,7 +151,7 @@ class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
     };
     return request;
   }
-  void start(ForwardKind kind, const state::CommandKey& key = {}) {
+  void start(ForwardKind kind, const state::IdempotencyKey& key = {}) {
     std::unique_ptr<ForwardedRequest> request = make(kind);
     request->key = key;
     forwarder.start(std::move(request));
@@ -252,7 +252,7 @@ TEST_F(ForwarderTest, a_command_on_a_broken_link_is_an_unknown_outcome) {
 }
 
 TEST_F(ForwarderTest, a_command_with_an_idempotency_key_is_resent_after_a_broken_link) {
-  start(ForwardKind::kCommand, state::CommandKey::of("once"));
+  start(ForwardKind::kCommand, state::IdempotencyKey::of("once"));
   fail(Code::kUnknownOutcome);
   EXPECT_EQ(heard, "");
   advance(20);
@@ -261,7 +261,7 @@ TEST_F(ForwarderTest, a_command_with_an_idempotency_key_is_resent_after_a_broken
 }
 
 TEST_F(ForwarderTest, a_resent_command_is_marked_as_a_retry) {
-  const state::CommandKey key = state::CommandKey::of("once");
+  const state::IdempotencyKey key = state::IdempotencyKey::of("once");
   std::unique_ptr<ForwardedRequest> request = make(ForwardKind::kCommand);
   request->key = key;
   forwarder.start(std::move(request));
@@ -278,7 +278,7 @@ TEST_F(ForwarderTest, a_resent_command_is_marked_as_a_retry) {
 // outcome.
 TEST_F(ForwarderTest, an_undelivered_command_fails_definitely_even_with_an_idempotency_key) {
   leader = NodeId();
-  start(ForwardKind::kCommand, state::CommandKey::of("once"));
+  start(ForwardKind::kCommand, state::IdempotencyKey::of("once"));
   answer(Status(Code::kNotLeader, ""));
   advance(20);
   fail(Code::kUnavailable);
@@ -288,12 +288,12 @@ TEST_F(ForwarderTest, an_undelivered_command_fails_definitely_even_with_an_idemp
 }
 
 TEST_F(ForwarderTest, an_outcome_stays_unknown_even_if_the_retry_is_refused) {
-  start(ForwardKind::kCommand, state::CommandKey::of("once"));
+  start(ForwardKind::kCommand, state::IdempotencyKey::of("once"));
   fail(Code::kUnknownOutcome);
   advance(20);
   answer(Status(Code::kResourceExhausted, ""));
   EXPECT_EQ(heard, "unknown_outcome ");
-  start(ForwardKind::kCommand, state::CommandKey::of("once"));
+  start(ForwardKind::kCommand, state::IdempotencyKey::of("once"));
   fail(Code::kUnknownOutcome);
   leader = NodeId();
   holders = {};
@@ -485,7 +485,7 @@ TEST_F(ForwarderTest, an_undelivered_command_is_not_resent_after_a_later_one_ove
 TEST_F(ForwarderTest, an_overtaken_command_with_an_unknown_outcome_is_not_retried) {
   leader = NodeId();
   auto request = make(ForwardKind::kCommand, "a");
-  request->key = state::CommandKey::of("once");
+  request->key = state::IdempotencyKey::of("once");
   forwarder.take_back(std::move(request), false);
   leader = calls.front().target == NodeId(2) ? NodeId(3) : NodeId(2);
   command("b");

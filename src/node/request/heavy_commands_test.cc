@@ -31,7 +31,7 @@ class Heavy : public ::testing::Test {
     return std::exchange(log_, {});
   }
 
-  HeavyCommands commands_;
+  HeavyCommandQueue commands_;
   Instant now_ = Instant() + Duration::seconds(1);
   std::string log_;
   uint64_t last_ = 0;
@@ -115,7 +115,7 @@ TEST_F(Heavy, the_pause_after_a_command_grows_with_its_work_up_to_a_limit) {
   EXPECT_EQ(after(Duration::millis(1)), "1 ");
   now_ = now_ + Duration::millis(900);
   commands_.ended(last_, now_);
-  EXPECT_EQ(after(HeavyCommands::kPauseMax), "2 ");
+  EXPECT_EQ(after(HeavyCommandQueue::kPauseMax), "2 ");
 }
 
 TEST_F(Heavy, a_large_command_can_delay_the_next_one_by_half_of_its_own_duration) {
@@ -123,7 +123,7 @@ TEST_F(Heavy, a_large_command_can_delay_the_next_one_by_half_of_its_own_duration
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
   now_ = now_ + Duration::millis(40);
-  commands_.ended(last_, now_, HeavyCommands::PauseLength::kHalf);
+  commands_.ended(last_, now_, HeavyCommandQueue::PauseLength::kHalf);
   EXPECT_EQ(after(Duration::millis(19)), "");
   EXPECT_EQ(after(Duration::millis(1)), "b ");
 }
@@ -148,7 +148,7 @@ TEST_F(Heavy, a_group_without_a_majority_does_not_delay_others_for_long) {
   add("a", 8 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
-  EXPECT_EQ(after(HeavyCommands::kTimeout), "b ");
+  EXPECT_EQ(after(HeavyCommandQueue::kTimeout), "b ");
 }
 
 TEST_F(Heavy, the_queue_of_large_commands_reports_when_it_next_needs_a_timer_wakeup) {
@@ -157,7 +157,7 @@ TEST_F(Heavy, the_queue_of_large_commands_reports_when_it_next_needs_a_timer_wak
   EXPECT_EQ(after({}), "a ");
   EXPECT_EQ(commands_.next_change(now_), Instant::never()) << "nothing waits";
   add("b", 8 * kMebibyte, 2);
-  const Instant expires_at = now_ + HeavyCommands::kTimeout;
+  const Instant expires_at = now_ + HeavyCommandQueue::kTimeout;
   EXPECT_EQ(after(commands_.next_change(now_) - now_), "") << "a has no outcome";
   EXPECT_EQ(commands_.next_change(now_), expires_at);
   commands_.ended(last_, now_);
@@ -168,7 +168,7 @@ TEST_F(Heavy, the_queue_of_large_commands_reports_when_it_next_needs_a_timer_wak
 TEST_F(Heavy, waiting_commands_are_limited_in_time_and_in_memory) {
   add("a", 8 * kMebibyte, 1);
   EXPECT_EQ(after({}), "a ");
-  add("b", 8 * kMebibyte, 1, HeavyCommands::kWaitingBytesMax);
+  add("b", 8 * kMebibyte, 1, HeavyCommandQueue::kWaitingBytesMax);
   add("c", 8 * kMebibyte, 1);
   EXPECT_EQ(std::exchange(log_, {}), "no c ");
   now_ = now_ + Duration::seconds(10);

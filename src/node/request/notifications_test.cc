@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/request/requests.h"
+#include "node/request/request_dispatcher.h"
 
 #include <gtest/gtest.h>
 

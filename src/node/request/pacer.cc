@@ -28,7 +28,7 @@ std::string_view without_prefixes(const state::Command& command) {
 constexpr Duration kTimeToEnd = Duration::seconds(3);
 constexpr Duration kTimeToCommit = Duration::seconds(2);
 
-bool is_heavy(uint64_t work) { return work >= HeavyCommands::kHeavyBytes; }
+bool is_heavy(uint64_t work) { return work >= HeavyCommandQueue::kHeavyBytes; }
 
 // After a command that writes or copies megabytes, the next such command is delayed. The delay is
 // proportional to those bytes, counted in units of this size.
@@ -49,17 +49,18 @@ bool share_a_line(const TouchedKeys& one, const TouchedKeys& other) {
 }
 
 Duration time_for(uint64_t work) {
-  return Duration::micros(static_cast<int64_t>(work * 1'000'000 / HeavyCommands::kBytesPerSecond));
+  return Duration::micros(
+      static_cast<int64_t>(work * 1'000'000 / HeavyCommandQueue::kBytesPerSecond));
 }
 
 }  // namespace
 
-Pacer::~Pacer() {
+LargeRequestPacer::~LargeRequestPacer() {
   lifetime_.end();
   context_.timer.cancel(timer_);
 }
 
-bool Pacer::try_defer(const state::Command& command, state::Done& done) {
+bool LargeRequestPacer::try_defer(const state::Command& command, state::Done& done) {
   const uint64_t work = work_of(command);
   const bool waits = is_heavy(work) || holds(kClients, command);
   if (!waits && !holds(kLog, command)) {
@@ -74,7 +75,7 @@ bool Pacer::try_defer(const state::Command& command, state::Done& done) {
   return true;
 }
 
-bool Pacer::try_defer(const state::Query& query, state::Done& done) {
+bool LargeRequestPacer::try_defer(const state::Query& query, state::Done& done) {
   const uint64_t work = work_of(query, done);
   if (!is_heavy(work)) {
     return false;
@@ -84,7 +85,7 @@ bool Pacer::try_defer(const state::Query& query, state::Done& done) {
   return true;
 }
 
-bool Pacer::try_defer(ForwardedRequest& command) {
+bool LargeRequestPacer::try_defer(ForwardedRequest& command) {
   if (!must_enter(command_of(command, context_.now))) {
     return false;
   }
@@ -92,7 +93,7 @@ bool Pacer::try_defer(ForwardedRequest& command) {
   return true;
 }
 
-uint64_t Pacer::work_of(const state::Command& command) {
+uint64_t LargeRequestPacer::work_of(const state::Command& command) {
   const std::optional<CostEstimators>& costs = context_.options.costs;
   const uint64_t size = command.body.size();
   if (is_heavy(size) || !costs || command.service != costs->service ||
@@ -102,12 +103,12 @@ uint64_t Pacer::work_of(const state::Command& command) {
   // A short command such as APPEND may copy a large stored value, so look at the state machine. Do
   // so even while a long command has yielded midway, or commands that arrive then would escape
   // throttling.
-  const state::LocalRead here = host_.peek(command.group, command.service, false);
+  const state::LocalReadView here = host_.peek(command.group, command.service, false);
   return size +
          (here.machine ? costs->copied_by(without_prefixes(command), *here.machine, here.now) : 0);
 }
 
-uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
+uint64_t LargeRequestPacer::work_of(const state::Query& query, state::Done& done) {
   const std::optional<CostEstimators>& costs = context_.options.costs;
   if (!costs || query.service != costs->service || !costs->may_read_much(query.body)) {
     return 0;
@@ -130,7 +131,7 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
       return 0;
     }
   }
-  const state::LocalRead here = host_.peek(query.group, query.service, is_search);
+  const state::LocalReadView here = host_.peek(query.group, query.service, is_search);
   if (!here.machine) {
     return 0;
   }
@@ -140,21 +141,21 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
 // Returns the keys that the command touches, so that it does not overtake a throttled command on
 // the same keys. This reuses the cache's invalidation rules (`options.cache`). Without such rules,
 // every command counts as touching all keys.
-TouchedKeys Pacer::touched_by(const state::Command& command) const {
+TouchedKeys LargeRequestPacer::touched_by(const state::Command& command) const {
   return context_.options.cache.touched_by(command.service, without_prefixes(command));
 }
 
-bool Pacer::holds(Queue queue, const state::Command& command) const {
+bool LargeRequestPacer::holds(QueueKind queue, const state::Command& command) const {
   return !queues_[queue].is_idle() && queues_[queue].holds(command.group, touched_by(command));
 }
 
 // Returns true if the command must wait in kLog, the queue with which a leader throttles large log
 // writes. Only the command's encoded size counts. The cost of applying the command is ignored.
-bool Pacer::must_enter(const state::Command& command) const {
+bool LargeRequestPacer::must_enter(const state::Command& command) const {
   return (is_heavy(command.body.size()) && host_.leads(command.group)) || holds(kLog, command);
 }
 
-void Pacer::enter(std::unique_ptr<ForwardedRequest> command) {
+void LargeRequestPacer::enter(std::unique_ptr<ForwardedRequest> command) {
   const uint64_t size = command->body.size();
   if (must_enter(command_of(*command, context_.now))) {
     wait(kLog, std::move(command), size);
@@ -163,16 +164,17 @@ void Pacer::enter(std::unique_ptr<ForwardedRequest> command) {
   }
 }
 
-void Pacer::wait(Queue queue, std::unique_ptr<ForwardedRequest> request, uint64_t work) {
+void LargeRequestPacer::wait(QueueKind queue, std::unique_ptr<ForwardedRequest> request,
+                             uint64_t work) {
   const Instant now = context_.clock.now();
   const state::Command view = command_of(*request, now);
   const Duration needed = std::min(view.timeout / 2, queue == kLog ? kTimeToCommit : kTimeToEnd);
-  HeavyCommands::Command waiting{.group = view.group,
-                                 .touched = queue == kReads ? TouchedKeys() : touched_by(view),
-                                 .work = work,
-                                 .size = view.body.size(),
-                                 .user = request->user,
-                                 .latest = request->deadline - needed};
+  HeavyCommandQueue::Command waiting{.group = view.group,
+                                     .touched = queue == kReads ? TouchedKeys() : touched_by(view),
+                                     .work = work,
+                                     .size = view.body.size(),
+                                     .user = request->user,
+                                     .latest = request->deadline - needed};
   waiting.go = [this, queue, held = std::move(request)](const Status& status,
                                                         uint64_t number) mutable {
     if (status.ok()) {
@@ -186,7 +188,8 @@ void Pacer::wait(Queue queue, std::unique_ptr<ForwardedRequest> request, uint64_
   arm();
 }
 
-void Pacer::release(Queue queue, std::unique_ptr<ForwardedRequest> request, uint64_t number) {
+void LargeRequestPacer::release(QueueKind queue, std::unique_ptr<ForwardedRequest> request,
+                                uint64_t number) {
   // When this request completes, the next throttled request may start. But this callback may run
   // while an entry is being applied. So it does not release the next request directly, but sets the
   // timer to do so.
@@ -194,7 +197,7 @@ void Pacer::release(Queue queue, std::unique_ptr<ForwardedRequest> request, uint
                    done = std::move(request->done)](const Status& status, std::string_view answer,
                                                     const state::AnswerOrigin& origin) mutable {
     if (alive) {
-      using PauseLength = HeavyCommands::PauseLength;
+      using PauseLength = HeavyCommandQueue::PauseLength;
       queues_[queue].ended(number, context_.clock.now(),
                            queue == kLog ? PauseLength::kHalf : PauseLength::kWhole);
       arm();
@@ -210,10 +213,10 @@ void Pacer::release(Queue queue, std::unique_ptr<ForwardedRequest> request, uint
 
 // Sets the timer for the next time at which a queue needs attention. A timer that is already set
 // for an earlier time is left alone: it fires, finds nothing to do, and is set again.
-void Pacer::arm() {
+void LargeRequestPacer::arm() {
   const Instant now = context_.clock.now();
   Instant at = Instant::never();
-  for (const HeavyCommands& queue : queues_) {
+  for (const HeavyCommandQueue& queue : queues_) {
     at = std::min(at, queue.next_change(now));
   }
   if (at >= timer_at_) {
@@ -223,16 +226,16 @@ void Pacer::arm() {
   timer_at_ = at;
   timer_ = context_.timer.start(at, [this] {
     timer_at_ = Instant::never();
-    for (HeavyCommands& queue : queues_) {
+    for (HeavyCommandQueue& queue : queues_) {
       queue.advance(context_.clock.now());
     }
     arm();
   });
 }
 
-// ---- HeavyCommands ------------------------------------------------------------------------------
+// ---- HeavyCommandQueue --------------------------------------------------------------------------
 
-bool HeavyCommands::holds(GroupId group, const TouchedKeys& touched) const {
+bool HeavyCommandQueue::holds(GroupId group, const TouchedKeys& touched) const {
   // Comparing two commands with many keys takes quadratic time. Waiting is always safe, so the
   // search gives up after about a millisecond.
   constexpr uint64_t kComparisonsMax = 4'000'000;
@@ -246,7 +249,7 @@ bool HeavyCommands::holds(GroupId group, const TouchedKeys& touched) const {
   });
 }
 
-void HeavyCommands::add(Command command) {
+void HeavyCommandQueue::add(Command command) {
   if (waiting_bytes_ + command.size > kWaitingBytesMax && !waiting_.empty()) {
     command.go(kFull, 0);
     return;
@@ -261,7 +264,7 @@ void HeavyCommands::add(Command command) {
                   {std::move(command), round});
 }
 
-bool HeavyCommands::may_go(uint64_t work, Instant now) const {
+bool HeavyCommandQueue::may_go(uint64_t work, Instant now) const {
   if (work < kHeavyBytes) {
     return true;  // a small command is only queued to stay behind others on the same keys
   }
@@ -272,7 +275,7 @@ bool HeavyCommands::may_go(uint64_t work, Instant now) const {
   return now >= free_at_ && (under_way_.empty() || sum <= kUnderWayMax);
 }
 
-uint64_t HeavyCommands::send(uint64_t work, Instant now) {
+uint64_t HeavyCommandQueue::send(uint64_t work, Instant now) {
   ++last_number_;
   if (work >= kHeavyBytes) {
     under_way_.push_back({last_number_, work, now});
@@ -283,7 +286,7 @@ uint64_t HeavyCommands::send(uint64_t work, Instant now) {
   return last_number_;
 }
 
-Instant HeavyCommands::next_change(Instant now) const {
+Instant HeavyCommandQueue::next_change(Instant now) const {
   if (waiting_.empty()) {
     return Instant::never();
   }
@@ -301,7 +304,7 @@ Instant HeavyCommands::next_change(Instant now) const {
   return at;
 }
 
-void HeavyCommands::advance(Instant now) {
+void HeavyCommandQueue::advance(Instant now) {
   end_late(now);
   forget_silent(now);
   while (!waiting_.empty() && may_go(waiting_.front().work, now)) {
@@ -314,11 +317,11 @@ void HeavyCommands::advance(Instant now) {
   }
 }
 
-void HeavyCommands::forget_silent(Instant now) {
+void HeavyCommandQueue::forget_silent(Instant now) {
   std::erase_if(under_way_, [now](const SentCommand& sent) { return now - sent.at >= kTimeout; });
 }
 
-void HeavyCommands::end_late(Instant now) {
+void HeavyCommandQueue::end_late(Instant now) {
   std::vector<Command> late;
   for (auto at = waiting_.begin(); at != waiting_.end();) {
     if (at->latest > now) {
@@ -335,7 +338,7 @@ void HeavyCommands::end_late(Instant now) {
   }
 }
 
-void HeavyCommands::ended(uint64_t number, Instant now, PauseLength length) {
+void HeavyCommandQueue::ended(uint64_t number, Instant now, PauseLength length) {
   const auto sent =
       std::find_if(under_way_.begin(), under_way_.end(),
                    [number](const SentCommand& each) { return each.number == number; });

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Pacer: throttles requests that make a node write, copy or send megabytes, to protect the latency
-// of other clients. Small requests pass at once, unless a command on the same keys is waiting. A
-// node has three queues (HeavyCommands), named kClients, kLog and kReads. Requests pass through
-// them as follows:
+// LargeRequestPacer: throttles requests that make a node write, copy or send megabytes, to protect
+// the latency of other clients. Small requests pass at once, unless a command on the same keys is
+// waiting. A node has three queues (HeavyCommandQueue), named kClients, kLog and kReads. Requests
+// pass through them as follows:
 //
 //   command of a client --> kClients --+--> this node leads --> kLog --> its group
 //                                       \--> the link to the leader --> kLog there
@@ -36,7 +36,7 @@
 
 namespace quorate::node {
 
-// HeavyCommands: one queue of the Pacer. It decides when this node may send a heavy command. A
+// One queue of the LargeRequestPacer. It decides when this node may send a heavy command. A
 // command is heavy if it makes each replica write or copy megabytes, such as an APPEND to a large
 // value.
 //
@@ -48,7 +48,7 @@ namespace quorate::node {
 // busy machine delays other clients as well.
 //
 // The class is pure: the caller passes in the time.
-class HeavyCommands {
+class HeavyCommandQueue {
  public:
   // A command counts as heavy if it makes a replica write or copy at least this many bytes. Smaller
   // commands wait only behind commands on the same keys. The threshold is just high enough that a
@@ -125,7 +125,7 @@ class HeavyCommands {
   Instant free_at_;  // the earliest time for the next heavy command
 };
 
-class Pacer {
+class LargeRequestPacer {
  public:
   class Delegate {
    public:
@@ -133,8 +133,8 @@ class Pacer {
     // Returns the local replica's state machine, which may be stale, for estimating costs. The
     // result is empty if this node has no replica. With `must_rest`, it is also empty while a
     // long-running command is only partly applied.
-    [[nodiscard]] virtual state::LocalRead peek(GroupId group, state::ServiceId service,
-                                                bool must_rest) = 0;
+    [[nodiscard]] virtual state::LocalReadView peek(GroupId group, state::ServiceId service,
+                                                    bool must_rest) = 0;
     // Resumes a request that has finished waiting. The host must eventually call `request->done`.
     virtual void pass(std::unique_ptr<ForwardedRequest> request) = 0;
 
@@ -142,38 +142,39 @@ class Pacer {
     ~Delegate() = default;
   };
 
-  Pacer(Context& context, Delegate& host) : context_(context), host_(host) {}
-  ~Pacer();
-  Pacer(const Pacer&) = delete;
-  Pacer& operator=(const Pacer&) = delete;
+  LargeRequestPacer(Context& context, Delegate& host) : context_(context), host_(host) {}
+  ~LargeRequestPacer();
+  LargeRequestPacer(const LargeRequestPacer&) = delete;
+  LargeRequestPacer& operator=(const LargeRequestPacer&) = delete;
 
   // try_defer() returns false if the request need not wait; the caller then runs the request and
-  // keeps `done`. If the result is true, the Pacer has taken over the request and `done`. The Pacer
-  // calls Delegate::pass() when the request may proceed, possibly before try_defer() returns.
+  // keeps `done`. If the result is true, the LargeRequestPacer has taken over the request and
+  // `done`. The LargeRequestPacer calls Delegate::pass() when the request may proceed, possibly
+  // before try_defer() returns.
   [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
   [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
   // The overload of try_defer() for a command that another node has forwarded.
   [[nodiscard]] bool try_defer(ForwardedRequest& command);
 
  private:
-  enum Queue : uint8_t { kClients, kLog, kReads, kQueues };
+  enum QueueKind : uint8_t { kClients, kLog, kReads, kQueues };
 
   [[nodiscard]] uint64_t work_of(const state::Command& command);
   [[nodiscard]] uint64_t work_of(const state::Query& query, state::Done& done);
   [[nodiscard]] TouchedKeys touched_by(const state::Command& command) const;
   // True if `command` must not overtake `queue`, because a command there may change one of its
   // keys.
-  [[nodiscard]] bool holds(Queue queue, const state::Command& command) const;
+  [[nodiscard]] bool holds(QueueKind queue, const state::Command& command) const;
   [[nodiscard]] bool must_enter(const state::Command& command) const;
   void enter(std::unique_ptr<ForwardedRequest> command);
-  void wait(Queue queue, std::unique_ptr<ForwardedRequest> request, uint64_t work);
-  void release(Queue queue, std::unique_ptr<ForwardedRequest> request, uint64_t number);
+  void wait(QueueKind queue, std::unique_ptr<ForwardedRequest> request, uint64_t work);
+  void release(QueueKind queue, std::unique_ptr<ForwardedRequest> request, uint64_t number);
   // Sets the timer for the next time at which a request can be released or times out.
   void arm();
 
   Context& context_;
   Delegate& host_;
-  std::array<HeavyCommands, kQueues> queues_;
+  std::array<HeavyCommandQueue, kQueues> queues_;
   // The number of range scans in flight, indexed by group id modulo 64. A scan is throttled only if
   // another one is in flight.
   std::array<uint32_t, 64> searches_ = {};

@@ -54,7 +54,7 @@ class PacerTest : public OneNode {
   }
   // Returns the first letter of each key's value, or "." if the key does not exist.
   std::string values(const std::string& keys) {
-    const state::LocalRead here =
+    const state::LocalReadView here =
         node_->read_here(kGroup, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
     const auto* const state = state::typed<kv::State>(here.machine);
     std::string all;

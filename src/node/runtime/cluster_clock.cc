@@ -80,7 +80,7 @@ void ClusterClock::decide() {
   }
 }
 
-void ClusterClock::Offset::add(Duration reading) {
+void ClusterClock::OffsetEstimator::add(Duration reading) {
   if (reading < value_) {
     lately_ = less_ == 0 ? reading : std::max(lately_, reading);
     if (++less_ < kEnough) {

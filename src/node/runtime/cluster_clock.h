@@ -9,7 +9,7 @@
 //             reboot it adopts the time of the first peer that has one. If it must lead before
 //             that, it uses the median of the system clocks that it knows.
 //   running   The time advances with the monotonic clock, and slews towards the median of the
-//             system clocks at no more than 1/8 of the elapsed time (SteadyClock). A node stops
+//             system clocks at no more than 1/8 of the elapsed time (SlewingClock). A node stops
 //             slewing while a peer lags behind it, so that a leader change causes no time jump.
 //
 // System clocks that differ by at most kAgreed count as equal, so a healthy cluster follows its
@@ -29,7 +29,7 @@
 #include "base/ids.h"
 #include "base/time.h"
 #include "env/clock.h"
-#include "env/steady_clock.h"
+#include "env/slewing_clock.h"
 
 namespace quorate::node {
 
@@ -92,7 +92,7 @@ class ClusterClock final : public env::Clock {
   // Estimates a peer's system clock minus this node's monotonic clock. A delayed heartbeat makes
   // this offset appear too small. So the estimate rises at once, but falls only after several lower
   // readings in a row.
-  class Offset {
+  class OffsetEstimator {
    public:
     void add(Duration reading);
     [[nodiscard]] Duration value() const { return value_; }
@@ -104,11 +104,11 @@ class ClusterClock final : public env::Clock {
   };
 
   const env::Clock& machine_;
-  env::SteadyClock steady_;
+  env::SlewingClock steady_;
   bool settled_ = false;
   // True once log entries may carry this clock's time. The clock must not jump after that.
   bool is_relied_on_ = false;
-  std::map<NodeId, Offset> machines_;
+  std::map<NodeId, OffsetEstimator> machines_;
   Instant waits_until_;  // until then, the time is not adjusted, so that a slower peer can catch up
 };
 

@@ -5,8 +5,8 @@
 // acknowledged write.
 //
 // The mark lives in memory, because writing to a mapped file can block. It is copied to the crash
-// file only when the process ends or is likely to die (crash_guard.h). So it is unknown after a
-// power cut, after a SIGKILL during ordinary work, and in a new data directory.
+// file only when the process ends or is likely to die (crash_loop_guard.h). So it is unknown after
+// a power cut, after a SIGKILL during ordinary work, and in a new data directory.
 //
 // Invariant: the mark and its saved copy are each either unknown or above all completed commands.
 #pragma once

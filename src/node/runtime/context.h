@@ -53,7 +53,7 @@ struct Counters {
   uint64_t snapshots_taken = 0;
   // Total time for which writes were delayed because snapshots could not keep up with the log.
   uint64_t throttled_micros = 0;
-  uint64_t flow_control_pauses = 0;  // see flow_control.h
+  uint64_t flow_control_pauses = 0;  // see apply_lag_throttle.h
   NodeId slow_follower;              // the cause of the latest of those pauses
   uint64_t snapshots_sent = 0;
   uint64_t snapshots_installed = 0;
@@ -72,26 +72,26 @@ struct Counters {
 // Failures of background work that is retried. No client sees these errors, so the server reports
 // each kind in its log and as a metric.
 struct BackgroundFailures {
-  struct Kind {
+  struct FailureTally {
     uint64_t count = 0;
     Status last = {};
   };
   // Counts a failure. `work` names the kind of work and must be a string literal, because only a
   // view of it is stored.
   void note(std::string_view work, const Status& status) {
-    Kind& kind = kinds[work];
+    FailureTally& kind = kinds[work];
     kind = {kind.count + 1, status};
   }
 
-  std::map<std::string_view, Kind> kinds;
+  std::map<std::string_view, FailureTally> kinds;
 };
 
 // The most recent request that waited for seconds and then failed. The server then reports itself
 // unready.
 //
 // The node itself records only ordinary writes. The frontends report the other requests to
-// Requests::note_timeout(), because only they know the rights of the user (timeouts.h).
-struct RequestTimeout {
+// RequestDispatcher::note_timeout(), because only they know the rights of the user (timeouts.h).
+struct LastTimedOutRequest {
   // A shorter wait does not count, because clients can choose very short timeouts.
   static constexpr Duration kWaitMin = Duration::seconds(5);
 
@@ -124,7 +124,7 @@ struct Context {
   Counters counters;
   WriteStalls write_stalls;
   BackgroundFailures retries;
-  std::optional<RequestTimeout> request_timeout;
+  std::optional<LastTimedOutRequest> request_timeout;
   // Scratch memory that all groups use in turn, so that thousands of groups do not each need their
   // own.
   raft::Ready ready;
@@ -132,7 +132,7 @@ struct Context {
   FiberPool fibers;
   // The group, if any, that is retrying a log entry during which the previous process crashed. Only
   // one group may do so at a time, so that another crash can be blamed on the right entry; see
-  // crash_guard.h.
+  // crash_loop_guard.h.
   std::optional<GroupId> applies_suspect;
   std::set<CompletionWatermark*> completion_marks;    // one for each replica
   std::vector<SkippedCommand> skips = options.skips;  // including the confirmations since the start

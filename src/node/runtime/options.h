@@ -42,7 +42,7 @@ struct CacheOptions {
   }
 };
 
-struct Peer {
+struct PeerAddresses {
   NodeId id;
   std::string address;       // "host:port" for node-to-node frames
   std::string http_address;  // advertised to clients; may be empty
@@ -100,7 +100,7 @@ struct Options {
   NodeId id;
   // The initial members (founders) of a new cluster, including this node. Ignored if the data
   // directory already belongs to a cluster.
-  std::vector<Peer> initial;
+  std::vector<PeerAddresses> initial;
   // If `initial` lists only this node, the node waits this long before it creates the cluster. The
   // wait detects a lost data directory: if another node connects meanwhile, the cluster already
   // exists.
@@ -159,8 +159,8 @@ struct Options {
   // Identifies the current boot of the machine, and so the epoch of its monotonic clock. 0 if
   // unknown.
   uint64_t boot = 0;
-  // The file that counts how often applying a log entry has crashed the node (crash_guard.h). It
-  // must outlive the node. Null turns the counting off.
+  // The file that counts how often applying a log entry has crashed the node (crash_loop_guard.h).
+  // It must outlive the node. Null turns the counting off.
   CrashFile* crash_file = nullptr;
   // Makes crash_file durable.
   using Sync = std::function<Status()>;

@@ -102,8 +102,9 @@ bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_seen_elec
   if (has(former_, from)) {
     outboxes_.ordered().add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
     greet(from, has_seen_election);
-  } else if (bytes.size() > rpc::Liveness::kHeartbeatBytes && contains(from)) {
-    context_.clock.on_reading(from, bytes.substr(rpc::Liveness::kHeartbeatBytes), context_.now);
+  } else if (bytes.size() > rpc::LivenessTracker::kHeartbeatBytes && contains(from)) {
+    context_.clock.on_reading(from, bytes.substr(rpc::LivenessTracker::kHeartbeatBytes),
+                              context_.now);
     on_report(from, bytes);
   }
   const rpc::LivenessChange heard = liveness_.on_heartbeat(from, bytes, context_.now);
@@ -115,8 +116,8 @@ bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_seen_elec
 
 void Peers::on_report(NodeId from, std::string_view heartbeat) {
   Reader reader(heartbeat);
-  (void)reader.raw(rpc::Liveness::kHeartbeatBytes + ClusterClock::kReadingBytes);
-  NodeReport report;
+  (void)reader.raw(rpc::LivenessTracker::kHeartbeatBytes + ClusterClock::kReadingBytes);
+  HeartbeatReport report;
   report.flush_time = Duration::micros(reader.u32());
   report.is_behind = reader.boolean();
   report.is_short_of_disk = reader.boolean();
@@ -125,7 +126,7 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
     report.memory = {reader.varint(), reader.boolean()};
   }
   if (reader.left() > 0) {
-    report.timestamps = static_cast<NodeReport::TimestampSkew>(reader.u8());
+    report.timestamps = static_cast<HeartbeatReport::TimestampSkew>(reader.u8());
   }
   if (reader.left() > 0) {
     report.live_peers = reader.varint();
@@ -135,18 +136,18 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   }
 }
 
-NodeReport Peers::report_of(NodeId node) const {
+HeartbeatReport Peers::report_of(NodeId node) const {
   if (node == context_.options.id) {
     return own_report_;
   }
   const auto found = reports_.find(node);
   if (found == reports_.end()) {
-    return NodeReport();
+    return HeartbeatReport();
   }
   return found->second;
 }
 
-bool Peers::has_live_peer_with(NodeReport::TimestampSkew timestamps) const {
+bool Peers::has_live_peer_with(HeartbeatReport::TimestampSkew timestamps) const {
   return std::ranges::any_of(reports_, [&](const auto& each) {
     return each.second.timestamps == timestamps && is_alive(each.first);
   });

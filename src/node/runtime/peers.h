@@ -54,23 +54,24 @@ class PeerOutboxes {
   void send(GroupId group, const raft::Message& message) {
     ++counters_.messages_sent;
     const bool carries = message.as<raft::Append>() != nullptr ||
-                         message.as<raft::Snapshot>() != nullptr ||
+                         message.as<raft::InstallSnapshot>() != nullptr ||
                          message.as<raft::RepairAnswer>() != nullptr;
     rpc::Outbox& outbox = carries ? ordered_ : fastest_to(message.to);
     outbox.add(message.to, group, rpc::ItemKind::kRaft,
                [&message](std::string& out) { raft::encode(message, out); });
   }
-  void send(GroupId group, const raft::SingleAppend& append, const raft::Receivers& followers) {
-    raft::ShortMessage head;
+  void send(GroupId group, const raft::SingleAppend& append,
+            const raft::AppendRecipients& followers) {
+    raft::MessageHeaderBuffer head;
     raft::encode_head(append, head);
     for (const NodeId follower : followers) {
       ++counters_.messages_sent;
       ordered_.add(follower, group, rpc::ItemKind::kRaft, head.view(), append.payload.view());
     }
   }
-  void send(GroupId group, const raft::Acknowledgement& answer, NodeId leader) {
+  void send(GroupId group, const raft::AppendAck& answer, NodeId leader) {
     ++counters_.messages_sent;
-    raft::ShortMessage bytes;
+    raft::MessageHeaderBuffer bytes;
     raft::encode(answer, bytes);
     fastest_to(leader).add(leader, group, rpc::ItemKind::kRaft, bytes.view(), {});
   }
@@ -89,7 +90,7 @@ class PeerOutboxes {
 };
 
 // A node reports these facts about itself in each heartbeat.
-struct NodeReport {
+struct HeartbeatReport {
   struct MemoryPressure {
     uint64_t short_services = 0;  // one bit for each service that lacks the memory to grow
     bool has_reserve = true;      // see Proposer::has_memory_reserve()
@@ -105,22 +106,22 @@ struct NodeReport {
   bool is_behind = false;  // a replica is still replaying its log, or is halted
   bool is_short_of_disk = false;
   // The bytes per second that each group may log while this node's snapshots cannot keep up
-  // (SnapshotBacklog). Zero if there is no limit.
+  // (SnapshotWriteThrottle). Zero if there is no limit.
   uint64_t write_rate_max = 0;
   MemoryPressure memory = {};
   TimestampSkew timestamps = TimestampSkew::kCurrent;
   uint64_t live_peers = 0;  // how many other nodes this node hears from; zero if unknown
 
-  [[nodiscard]] bool reaches_fewer_than(const NodeReport& other) const {
+  [[nodiscard]] bool reaches_fewer_than(const HeartbeatReport& other) const {
     return live_peers != 0 && live_peers < other.live_peers;
   }
   // True if this node can take a leadership from `leader` without handing it straight back. The
   // limit on the disk is stricter than the one at which a node gives its leaderships away.
-  [[nodiscard]] bool can_succeed(const NodeReport& leader) const {
+  [[nodiscard]] bool can_succeed(const HeartbeatReport& leader) const {
     return !is_behind && !is_slower_than(leader, 2) && !reaches_fewer_than(leader);
   }
   // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
-  [[nodiscard]] bool is_slower_than(const NodeReport& other, int64_t factor) const {
+  [[nodiscard]] bool is_slower_than(const HeartbeatReport& other, int64_t factor) const {
     constexpr Duration kNoticeable = Duration::millis(10);
     return other.flush_time > Duration() &&
            flush_time >= std::max(other.flush_time, kNoticeable) * factor;
@@ -153,7 +154,7 @@ class Peers {
   // other. Each heartbeat carries `stage`, this node's bootstrap progress (Bootstrapper::stage()).
   void send_heartbeats(std::string_view stage, bool has_seen_election);
   // Returns the status that this node will send in its next heartbeats, for the caller to update.
-  [[nodiscard]] NodeReport& own_report() { return own_report_; }
+  [[nodiscard]] HeartbeatReport& own_report() { return own_report_; }
   // Sends one heartbeat through the ordered outbox, so that it arrives before the messages that are
   // queued after it.
   void greet(NodeId peer, bool has_seen_election) {
@@ -189,7 +190,7 @@ class Peers {
   [[nodiscard]] bool is_removed() const { return is_removed_; }
   [[nodiscard]] const rpc::RoundTripTimes& distances() const { return distances_; }
   // Returns the status from a node's last heartbeat, however old that heartbeat is.
-  [[nodiscard]] NodeReport report_of(NodeId node) const;
+  [[nodiscard]] HeartbeatReport report_of(NodeId node) const;
   // Returns the limit on a group's write rate in bytes per second: the lowest that any of its live
   // voters has reported. Zero means no limit.
   [[nodiscard]] uint64_t write_rate_max(const raft::Config& members) const {
@@ -198,7 +199,7 @@ class Peers {
     }
     return lowest_write_rate(members);
   }
-  [[nodiscard]] bool has_live_peer_with(NodeReport::TimestampSkew timestamps) const;
+  [[nodiscard]] bool has_live_peer_with(HeartbeatReport::TimestampSkew timestamps) const;
   // Returns the newest data format (format level) that a node supports, according to its last
   // heartbeat, or 0 if no heartbeat has arrived.
   [[nodiscard]] uint8_t level_of(NodeId node) const {
@@ -225,10 +226,11 @@ class Peers {
   std::vector<NodeId> linked_;
   std::vector<NodeId> former_;  // the peers that were removed from the cluster
   bool is_removed_ = false;
-  rpc::Liveness liveness_;
+  rpc::LivenessTracker liveness_;
   rpc::RoundTripTimes distances_;
-  NodeReport own_report_ = {.flush_time = {}, .timestamps = NodeReport::TimestampSkew::kUnknown};
-  std::map<NodeId, NodeReport> reports_;
+  HeartbeatReport own_report_ = {.flush_time = {},
+                                 .timestamps = HeartbeatReport::TimestampSkew::kUnknown};
+  std::map<NodeId, HeartbeatReport> reports_;
   // True if any node reported a write rate limit at the time of the last send_heartbeats().
   bool is_any_rate_limited_ = false;
   std::map<NodeId, Instant> partners_;  // peers that get frequent heartbeats, and until when

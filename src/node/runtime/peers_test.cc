@@ -28,7 +28,7 @@ class PeersTest : public OnePart {
  protected:
   bool record_heartbeat(NodeId from, uint64_t incarnation) {
     std::string beat;
-    rpc::Liveness({}, incarnation, 1).write_heartbeat(beat);
+    rpc::LivenessTracker({}, incarnation, 1).write_heartbeat(beat);
     return peers_.on_heartbeat(from, beat, true);
   }
   // Sends heartbeats, and returns the number of peers that got one.
@@ -90,7 +90,7 @@ TEST_F(PeersTest, a_write_rate_limit_requested_by_a_voter_applies_only_while_it_
 
 TEST_F(PeersTest, short_messages_bypass_a_long_send_queue) {
   wire_.queued = limits::kFrameBytesTarget + 1;
-  outboxes_.send(kGroup, raft::Acknowledgement{Term(1), Index(1), 0}, NodeId(2));
+  outboxes_.send(kGroup, raft::AppendAck{Term(1), Index(1), 0}, NodeId(2));
   outboxes_.flush();
   EXPECT_EQ(wire_.first, 1u);
   EXPECT_EQ(wire_.in_order, 0u);

@@ -5,12 +5,12 @@
 
 namespace quorate::node {
 
-void WriteStalls::Stopwatch::set(WriteStall reason, Instant now) {
-  if (reason_ == WriteStall::kNone) {
+void WriteStalls::Stopwatch::set(WriteStallReason reason, Instant now) {
+  if (reason_ == WriteStallReason::kNone) {
     waiting_since_ = now;
     counted_until_ = now;
   } else if (now > counted_until_) {
-    Times& times = stalls_.times_[static_cast<size_t>(reason_)];
+    StallDurations& times = stalls_.times_[static_cast<size_t>(reason_)];
     times.total = times.total + (now - counted_until_);
     if (now - waiting_since_ >= kSlowWait) {
       times.add_slow(counted_until_, now);
@@ -30,14 +30,14 @@ const WriteStallName* WriteStalls::main_reason(Instant now) const {
 
 // Overlapping waits count once. Otherwise one slow sync that delays a thousand groups would look
 // like a lasting problem.
-void WriteStalls::Times::add_slow(Instant begin, Instant end) {
+void WriteStalls::StallDurations::add_slow(Instant begin, Instant end) {
   if (end > slow_until) {
     slow = slow_at(end) + (end - std::max(begin, slow_until));
     slow_until = end;
   }
 }
 
-Duration WriteStalls::Times::slow_at(Instant now) const {
+Duration WriteStalls::StallDurations::slow_at(Instant now) const {
   const int64_t halvings = now.nanos() / kHalfLife.nanos() - slow_until.nanos() / kHalfLife.nanos();
   return Duration::nanos(slow.nanos() >> std::clamp<int64_t>(halvings, 0, 63));
 }

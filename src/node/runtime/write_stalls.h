@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // WriteStalls: how long the leaders on this node have held back batches of writes, and why.
-// Writes::prepare_batch() determines the reason. The caller passes in the time.
+// WritePath::prepare_batch() determines the reason. The caller passes in the time.
 #pragma once
 
 #include <array>
@@ -11,7 +11,7 @@
 
 namespace quorate::node {
 
-enum class WriteStall : uint8_t {
+enum class WriteStallReason : uint8_t {
   kLeaderChange,
   kApplyBacklog,
   kGroupCommit,
@@ -24,22 +24,22 @@ enum class WriteStall : uint8_t {
 };
 
 struct WriteStallName {
-  WriteStall reason;
+  WriteStallReason reason;
   std::string_view label;    // in the metric
   std::string_view awaited;  // completes the sentence "Writes wait for"
 };
 
 inline constexpr auto kWriteStallNames = std::to_array<WriteStallName>({
-    {WriteStall::kLeaderChange, "leader_change", "a leadership transfer"},
-    {WriteStall::kApplyBacklog, "apply_backlog", "earlier commands to be applied"},
-    {WriteStall::kGroupCommit, "group_commit", "the previous disk sync"},
-    {WriteStall::kSlowFollower, "slow_follower", "a follower to apply its log"},
-    {WriteStall::kSnapshotBacklog, "snapshot_backlog", "snapshots to catch up with the log"},
-    {WriteStall::kScriptStart, "script_start", "the requests ahead of a script"},
-    {WriteStall::kScript, "script", "a running script"},
-    {WriteStall::kCacheInvalidation, "cache_invalidation", "caches to drop old values"},
+    {WriteStallReason::kLeaderChange, "leader_change", "a leadership transfer"},
+    {WriteStallReason::kApplyBacklog, "apply_backlog", "earlier commands to be applied"},
+    {WriteStallReason::kGroupCommit, "group_commit", "the previous disk sync"},
+    {WriteStallReason::kSlowFollower, "slow_follower", "a follower to apply its log"},
+    {WriteStallReason::kSnapshotBacklog, "snapshot_backlog", "snapshots to catch up with the log"},
+    {WriteStallReason::kScriptStart, "script_start", "the requests ahead of a script"},
+    {WriteStallReason::kScript, "script", "a running script"},
+    {WriteStallReason::kCacheInvalidation, "cache_invalidation", "caches to drop old values"},
 });
-static_assert(kWriteStallNames.size() == static_cast<size_t>(WriteStall::kNone));
+static_assert(kWriteStallNames.size() == static_cast<size_t>(WriteStallReason::kNone));
 
 class WriteStalls {
  public:
@@ -58,18 +58,18 @@ class WriteStalls {
 
     // Counts the time since the last call for the previous reason, and continues with `reason`.
     // kNone ends the wait.
-    void set(WriteStall reason, Instant now);
-    [[nodiscard]] WriteStall reason() const { return reason_; }
+    void set(WriteStallReason reason, Instant now);
+    [[nodiscard]] WriteStallReason reason() const { return reason_; }
 
    private:
     WriteStalls& stalls_;
-    WriteStall reason_ = WriteStall::kNone;
+    WriteStallReason reason_ = WriteStallReason::kNone;
     Instant waiting_since_;
     Instant counted_until_;
   };
 
   // The sum over all groups. REQUIRES: `reason` is not kNone.
-  [[nodiscard]] Duration total(WriteStall reason) const {
+  [[nodiscard]] Duration total(WriteStallReason reason) const {
     return times_[static_cast<size_t>(reason)].total;
   }
   // Returns the reason with the most slow waiting in the last seconds, or null if writes are not
@@ -77,7 +77,7 @@ class WriteStalls {
   [[nodiscard]] const WriteStallName* main_reason(Instant now) const;
 
  private:
-  struct Times {
+  struct StallDurations {
     void add_slow(Instant begin, Instant end);
     [[nodiscard]] Duration slow_at(Instant now) const;
 
@@ -86,7 +86,7 @@ class WriteStalls {
     Instant slow_until;
   };
 
-  std::array<Times, kWriteStallNames.size()> times_;
+  std::array<StallDurations, kWriteStallNames.size()> times_;
 };
 
 }  // namespace quorate::node

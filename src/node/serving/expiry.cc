@@ -14,16 +14,17 @@ namespace {
 // enabled yet. The leader then retries at this interval until the upgrade is finalized.
 constexpr Duration kUpgradePause = Duration::seconds(1);
 
-class HeartbeatsAt final : public state::HeartbeatView {
+class HeartbeatViewAtTime final : public state::HeartbeatView {
  public:
-  HeartbeatsAt(const state::Leases& leases, Instant at) : leases_(leases), at_(at) {}
+  HeartbeatViewAtTime(const state::LeaseHeartbeats& leases, Instant at)
+      : leases_(leases), at_(at) {}
   [[nodiscard]] Duration silence_of(state::ServiceId service,
                                     std::string_view subject) const override {
     return leases_.silence_of(service, subject, at_);
   }
 
  private:
-  const state::Leases& leases_;
+  const state::LeaseHeartbeats& leases_;
   const Instant at_;
 };
 
@@ -40,7 +41,8 @@ bool ExpiryDriver::check(Stamp time, Instant now) {
 void ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
   ASSERT(index_.none() && command_.empty(), "only one expiry command may be in flight");
   state::BatchWriter batch;
-  const Duration pause = state_.machine().add_due_commands(time, HeartbeatsAt(leases_, now), batch);
+  const Duration pause =
+      state_.machine().add_due_commands(time, HeartbeatViewAtTime(leases_, now), batch);
   if (batch.level() > level) {  // the upgrade has not been finalized
     again_ = now + kUpgradePause;
   } else if (batch.empty()) {

@@ -4,9 +4,9 @@
 //
 //   check() --> make_command() --> caches are invalidated --> proposed() --> on_entry()
 //
-// Clients renew leases with heartbeats, which are not logged (state/leases.h). An expiry command in
-// flight may end the very lease that a heartbeat wants to renew. So the leader delays heartbeats
-// until that command is applied.
+// Clients renew leases with heartbeats, which are not logged (state/lease_heartbeats.h). An expiry
+// command in flight may end the very lease that a heartbeat wants to renew. So the leader delays
+// heartbeats until that command is applied.
 #pragma once
 
 #include <utility>
@@ -17,7 +17,7 @@
 #include "base/ids.h"
 #include "node/serving/read_index_queue.h"
 #include "node/storage/group_state.h"
-#include "state/leases.h"
+#include "state/lease_heartbeats.h"
 
 namespace quorate::node {
 
@@ -65,7 +65,7 @@ class ExpiryDriver {
   void drop_command();
 
   // ---- heartbeats -------------------------------------------------------------------------------
-  [[nodiscard]] state::Leases& leases() { return leases_; }
+  [[nodiscard]] state::LeaseHeartbeats& leases() { return leases_; }
   [[nodiscard]] bool must_heartbeats_wait() const {
     return !index_.none() || !command_.empty() || state_.is_occupied();
   }
@@ -105,7 +105,7 @@ class ExpiryDriver {
   Instant again_;         // no check is needed before this time
   Index index_;           // the expiry command in flight; zero if there is none
   Buffer command_;
-  state::Leases leases_;
+  state::LeaseHeartbeats leases_;
   std::vector<WaitingRead> heartbeats_;
 };
 

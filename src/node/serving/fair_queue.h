@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // FairQueue: decides whose waiting scripts the leader runs first, so that the slow scripts of one
-// user cannot starve those of the others. It also sorts a backlog of reads (queries.h).
+// user cannot starve those of the others. It also sorts a backlog of reads (read_path.h).
 //
 // The algorithm is weighted fair queueing with equal weights. Each flow has a finish time on a
 // virtual clock, and the flow whose next command would finish first runs first. Its time is

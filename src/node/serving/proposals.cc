@@ -145,7 +145,7 @@ void Proposals::charge_next(std::span<const Duration> times) {
 
 // A batch that remains mixed has the lowest rank of its commands, so the commands that are not
 // speculative keep their order.
-bool Proposals::reorder(SpeculativeQueue first) {
+bool Proposals::reorder(CommandQueueKind first) {
   if (!open_is_speculative_ && std::ranges::none_of(full_, &Batch::is_speculative)) {
     endless_script_.reset();
     return true;
@@ -171,7 +171,7 @@ bool Proposals::reorder(SpeculativeQueue first) {
   if (split_bytes > kSplitBytesMax) {
     return false;
   }
-  if (first == SpeculativeQueue::kScripts) {
+  if (first == CommandQueueKind::kScripts) {
     move_writes_to_back();
   }
   if (endless_script_.has_value()) {

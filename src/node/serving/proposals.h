@@ -86,8 +86,8 @@ class Proposals {
   //
   // If the last charged script has reached the time limit, its waiting calls are then refused as
   // overloaded. Most of them would time out otherwise, which makes their nodes unready.
-  enum class SpeculativeQueue : uint8_t { kWrites, kScripts };
-  [[nodiscard]] bool reorder(SpeculativeQueue first);
+  enum class CommandQueueKind : uint8_t { kWrites, kScripts };
+  [[nodiscard]] bool reorder(CommandQueueKind first);
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
   // refused(). Before logging the payload, the caller may replace its scripts by the changes that
   // they made when the leader executed them speculatively. If another leader later overwrites the
@@ -155,7 +155,7 @@ class Proposals {
     state::Done done;
     Instant deadline;
     // The time from add() to the deadline. It is zero for a speculative command, because only its
-    // frontend knows whether its timeout counts (see RequestTimeout).
+    // frontend knows whether its timeout counts (see LastTimedOutRequest).
     Duration wait;
     std::optional<FairnessKey> sender;
     bool is_own;  // submitted with kOwnSession, so it may be retried out of order

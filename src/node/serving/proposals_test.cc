@@ -81,7 +81,7 @@ TEST_F(ProposalsTest, further_calls_of_a_slow_script_queue_behind_writes_and_oth
   add("2");
   add("p", 1000, FairnessKey{.user = 3, .script = 4});
   proposals.charge_next({{Duration::seconds(4)}});
-  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
   EXPECT_EQ(propose_all(), "1 2 op u s t ");
 }
 
@@ -89,7 +89,7 @@ TEST_F(ProposalsTest, prioritizing_scripts_moves_them_ahead_and_batches_the_wait
   add("1");
   add("s", 1000, FairnessKey{.user = 1, .script = 1});
   add("2");
-  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kScripts));
+  EXPECT_TRUE(proposals.reorder(Proposals::CommandQueueKind::kScripts));
   add("3");
   EXPECT_EQ(propose_all(), "s 123 ");
 }
@@ -102,10 +102,10 @@ TEST_F(ProposalsTest, the_waiting_calls_of_an_endless_script_are_refused) {
   add("u", 1000, FairnessKey{.user = 1, .script = 2});
   proposals.charge_next({{Duration::millis(limits::kSpeculationMillisMax)}});
   propose(4, 1);
-  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
   EXPECT_EQ(heard, "t=resource_exhausted ");
   add("v", 1000, endless);
-  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
   EXPECT_EQ(propose_all(), "u v ");
 }
 
@@ -117,9 +117,9 @@ TEST_F(ProposalsTest, a_script_overtakes_the_backlog_of_large_scripts_of_another
   }
   add("o", 1000, FairnessKey{.user = 2, .script = 3});
   proposals.charge_next({{Duration::seconds(4)}});
-  EXPECT_FALSE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
-  EXPECT_FALSE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
-  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
+  EXPECT_FALSE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
+  EXPECT_FALSE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::CommandQueueKind::kWrites));
   EXPECT_EQ(propose_all(), "01 23 45 67 89 o ss ss ss ss ss ");
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// ProposalRounds: decides when the groups of a node propose their waiting commands.
+// BatchingPolicy: decides when the groups of a node propose their waiting commands.
 //
 // A replication round costs the same syncs, frames and wake-ups whether it carries one command or a
 // thousand. If rounds are short, it pays to batch the commands that arrive during a round: all
@@ -27,7 +27,7 @@
 
 namespace quorate::node {
 
-class ProposalRounds {
+class BatchingPolicy {
  public:
   // The longest time that proposals wait for the current replication round to end. If rounds
   // usually take longer than this, proposals do not wait at all. The value is a few times the

@@ -9,7 +9,7 @@ namespace {
 constexpr Instant at_micros(int64_t micros) { return Instant::from_nanos(micros * 1000); }
 
 // Runs a round with one member from `begin` to `end`, in microseconds.
-void run_round(ProposalRounds& rounds, int64_t begin, int64_t end) {
+void run_round(BatchingPolicy& rounds, int64_t begin, int64_t end) {
   rounds.begin_turn(at_micros(begin));
   const uint64_t round = rounds.join();
   rounds.begin_turn(at_micros(end));
@@ -17,7 +17,7 @@ void run_round(ProposalRounds& rounds, int64_t begin, int64_t end) {
 }
 
 TEST(Rounds, raft_groups_that_propose_in_one_loop_iteration_share_a_group_commit) {
-  ProposalRounds rounds;
+  BatchingPolicy rounds;
   rounds.begin_turn(at_micros(100));
   EXPECT_FALSE(rounds.holds());
   const uint64_t first = rounds.join();
@@ -28,7 +28,7 @@ TEST(Rounds, raft_groups_that_propose_in_one_loop_iteration_share_a_group_commit
 }
 
 TEST(Rounds, the_next_group_commit_starts_one_loop_iteration_after_all_raft_groups_finish) {
-  ProposalRounds rounds;
+  BatchingPolicy rounds;
   rounds.begin_turn(at_micros(100));
   const uint64_t round = rounds.join();
   (void)rounds.join();
@@ -45,7 +45,7 @@ TEST(Rounds, the_next_group_commit_starts_one_loop_iteration_after_all_raft_grou
 }
 
 TEST(Rounds, a_group_without_a_quorum_does_not_block_the_others_for_long) {
-  ProposalRounds rounds;
+  BatchingPolicy rounds;
   rounds.begin_turn(at_micros(0));
   const uint64_t stuck = rounds.join();
   rounds.begin_turn(at_micros(999));
@@ -63,7 +63,7 @@ TEST(Rounds, a_group_without_a_quorum_does_not_block_the_others_for_long) {
 }
 
 TEST(Rounds, proposals_wait_for_a_group_commit_only_while_commits_are_fast) {
-  ProposalRounds rounds;
+  BatchingPolicy rounds;
   int64_t now = 0;
   for (int i = 0; i < 20; ++i, now += 60'000) {
     run_round(rounds, now, now + 50'000);

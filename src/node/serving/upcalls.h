@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// GroupTurn and RequestRouter: the interfaces through which the writes and reads of a group call
-// the parts above them. A response needs neither, because each request carries its own callback.
+// GroupSchedulerHandle and RequestRerouter: the interfaces through which the writes and reads of a
+// group call the parts above them. A response needs neither, because each request carries its own
+// callback.
 #pragma once
 
 #include "base/ids.h"
@@ -14,22 +15,22 @@
 namespace quorate::node {
 
 // A group's access to the node's scheduler. The Group implements it.
-class GroupTurn {
+class GroupSchedulerHandle {
  public:
   // Schedules the group's work for the next iteration of the event loop.
   virtual void mark_dirty() = 0;
   // Returns true if a small batch should wait for more commands until the current WAL flush or
   // replication round ends. The group is marked dirty at that time.
   [[nodiscard]] virtual bool hold() = 0;
-  [[nodiscard]] virtual ProposalRounds& rounds() = 0;
+  [[nodiscard]] virtual BatchingPolicy& rounds() = 0;
 
  protected:
-  ~GroupTurn() = default;
+  ~GroupSchedulerHandle() = default;
 };
 
 // Takes over the requests that a replica has accepted but cannot finish, and knows the links on
-// which responses leave the node. Requests implements it.
-class RequestRouter {
+// which responses leave the node. RequestDispatcher implements it.
+class RequestRerouter {
  public:
   struct ReroutedCommand {
     Instant deadline;
@@ -55,7 +56,7 @@ class RequestRouter {
   [[nodiscard]] virtual ResponseWindows& windows() = 0;
 
  protected:
-  ~RequestRouter() = default;
+  ~RequestRerouter() = default;
 };
 
 }  // namespace quorate::node

@@ -6,13 +6,15 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "node/runtime/peers.h"
-#include "node/storage/flush_queue.h"
+#include "node/storage/flush_wait_queue.h"
 #include "node/storage/storage.h"
 
 namespace quorate::node {
 namespace {
 
-wal::State state_of(const raft::HardState& state) { return {state.term, state.vote, state.commit}; }
+wal::StoredHardState state_of(const raft::HardState& state) {
+  return {state.term, state.vote, state.commit};
+}
 
 // Converts a WAL record to a Raft entry. The payload is moved out of `record`.
 raft::Entry entry_of(wal::Record& record) {
@@ -29,7 +31,7 @@ Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
   raft::SingleAppend append;
   append.at = at;
   append.payload = std::move(payload);
-  raft::Receivers followers;
+  raft::AppendRecipients followers;
   raft::ReadyState ready_state;
   if (!raft_.propose_single(append, followers, ready_state, now)) {
     return raft_.propose(raft::EntryKind::kCommand, append.at, std::move(append.payload), now);
@@ -48,7 +50,7 @@ bool GroupLog::accept(const raft::SingleAppend& append, NodeId from, Instant now
     return false;
   }
   append_single(append, ready_state);
-  const raft::Acknowledgement answer{append.term, append.previous.next(), append.round};
+  const raft::AppendAck answer{append.term, append.previous.next(), append.round};
   // The acknowledgement must wait until the entry is durable.
   flushes_.add({id_, birth_, ready_state.persist_through, from, answer});
   if (MUTANT(single_ack_before_persist)) {
@@ -62,7 +64,7 @@ void GroupLog::append_single(const raft::SingleAppend& append,
                              const raft::ReadyState& ready_state) {
   constexpr auto kKind = static_cast<uint8_t>(raft::EntryKind::kCommand);
   const wal::Record record{append.previous.next(), append.term, kKind, append.at, append.payload};
-  wal::State state;
+  wal::StoredHardState state;
   if (ready_state.hard_state.has_value()) {
     state = state_of(*ready_state.hard_state);
   }
@@ -78,7 +80,8 @@ void GroupLog::carry_out(raft::Ready& ready) {
       records.push_back(
           {entry.index, entry.term, static_cast<uint8_t>(entry.kind), entry.at, entry.payload});
     }
-    const wal::State state = ready.hard_state ? state_of(*ready.hard_state) : wal::State();
+    const wal::StoredHardState state =
+        ready.hard_state ? state_of(*ready.hard_state) : wal::StoredHardState();
     storage_.wal().append(id_, ready.hard_state ? &state : nullptr, records);
     records.clear();
     flushes_.add({id_, birth_, ready.persist_through}, ready.after_persist);
@@ -157,7 +160,7 @@ raft::Entry GroupLog::extract_entry(const raft::Entry& entry) {
 // Reads the entries that Raft has requested for lagging followers. Raft may request the next ones
 // at once; those wait for the next call, so that other groups can run in between.
 void GroupLog::answer_reads(Instant now) {
-  for (const raft::LogRead& read : std::exchange(reads_, {})) {
+  for (const raft::LogReadRequest& read : std::exchange(reads_, {})) {
     ++context_.counters.log_reads;
     raft::Entries entries;
     Result<std::vector<wal::Record>> records =
@@ -190,7 +193,7 @@ void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
 
 void GroupLog::put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
 
-void GroupLog::add_reads(std::span<const raft::LogRead> reads) {
+void GroupLog::add_reads(std::span<const raft::LogReadRequest> reads) {
   reads_.insert(reads_.end(), reads.begin(), reads.end());
 }
 

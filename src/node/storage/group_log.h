@@ -17,7 +17,7 @@
 
 namespace quorate::node {
 
-class FlushQueue;
+class FlushWaitQueue;
 class PeerOutboxes;
 class Storage;
 
@@ -27,7 +27,7 @@ class GroupLog {
     Context& context;
     Storage& storage;
     PeerOutboxes& outboxes;
-    FlushQueue& flushes;
+    FlushWaitQueue& flushes;
   };
 
   // `birth` is a number that distinguishes this replica from earlier, destroyed replicas of the
@@ -57,7 +57,7 @@ class GroupLog {
   void raise_commit(Index commit) { commit_ = std::max(commit_, commit); }
 
   // ---- reading for followers --------------------------------------------------------------------
-  void add_reads(std::span<const raft::LogRead> reads);
+  void add_reads(std::span<const raft::LogReadRequest> reads);
   [[nodiscard]] bool has_reads() const { return !reads_.empty(); }
   void answer_reads(Instant now);
 
@@ -103,12 +103,12 @@ class GroupLog {
   Context& context_;
   Storage& storage_;
   PeerOutboxes& outboxes_;
-  FlushQueue& flushes_;
+  FlushWaitQueue& flushes_;
   raft::Node raft_;
   Index commit_;
   // Entries that were read from the WAL and are not yet applied, in descending order of index.
   std::vector<raft::Entry> replay_;
-  std::vector<raft::LogRead> reads_;  // Raft's requests for old entries; see answer_reads()
+  std::vector<raft::LogReadRequest> reads_;  // Raft's requests for old entries; see answer_reads()
 };
 
 }  // namespace quorate::node

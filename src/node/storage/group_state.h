@@ -17,7 +17,7 @@
 #include "base/ids.h"
 #include "base/mutant.h"
 #include "base/time.h"
-#include "env/steady_clock.h"
+#include "env/slewing_clock.h"
 #include "node/runtime/completion_watermark.h"
 #include "node/runtime/context.h"
 #include "node/runtime/fiber.h"
@@ -51,7 +51,7 @@ class GroupClock {
       return stamp_;
     }
     const Duration passed = now - since_;
-    return stamp_ + (passed - passed / env::SteadyClock::kSlewShare);
+    return stamp_ + (passed - passed / env::SlewingClock::kSlewShare);
   }
 
   Stamp stamp_;
@@ -76,7 +76,7 @@ class TimeSlicer final : public state::ApplyBudget, private state::Yielder, priv
   }
   bool may_go_on() override { return !is_stepping_ && has_time(); }
   // While this is set, the time slice ends after each command, so commands are applied one by one.
-  // The crash guard (crash_guard.h) uses this to find out which command crashes the node.
+  // The crash guard (crash_loop_guard.h) uses this to find out which command crashes the node.
   void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
   // From now on, each completed command advances `mark`.
   void report_to(CompletionWatermark& mark) { mark_ = &mark; }
@@ -116,13 +116,13 @@ class TimeSlicer final : public state::ApplyBudget, private state::Yielder, priv
 class GroupState {
  public:
   // The position in the log that a state machine has reached.
-  struct Position {
+  struct AppliedPosition {
     Index applied;
     Stamp stamp;
   };
 
   GroupState(GroupId id, Context& context, std::unique_ptr<state::GroupMachine> machine,
-             Position at)
+             AppliedPosition at)
       : id_(id), context_(context), machine_(std::move(machine)), slices_(context) {
     jump_to(at, context.clock.now());
   }
@@ -161,7 +161,7 @@ class GroupState {
   // behind. `now` is the current time.
   void learn_time(Instant now) { time_.learn(stamp_, now); }
   // Sets the applied index and the timestamp, after the machine was restored from a snapshot.
-  void jump_to(Position at, Instant now) {
+  void jump_to(AppliedPosition at, Instant now) {
     ASSERT(is_between_entries());
     applied_ = at.applied;
     stamp_ = at.stamp;
@@ -199,7 +199,7 @@ class GroupState {
     return {id_, applied_, staleness, context_.options.id};
   }
   // True if a committed entry or a snapshot cannot be decoded, usually because a newer release
-  // wrote it, or if an entry keeps crashing the node (crash_guard.h). The replica then applies
+  // wrote it, or if an entry keeps crashing the node (crash_loop_guard.h). The replica then applies
   // nothing, serves nothing and does not lead. It still votes and stores the log, so the group
   // keeps its majority.
   [[nodiscard]] bool is_halted() const { return is_halted_; }
@@ -216,7 +216,7 @@ class GroupState {
   // Gives access to the state machine without any consistency guarantee, for the node's own
   // statistics and estimates. It must not serve reads of clients. The result is empty if the
   // machine is unusable, or if `must_rest` is set and a command is paused.
-  [[nodiscard]] state::LocalRead peek(state::ServiceId service, bool must_rest = true) const {
+  [[nodiscard]] state::LocalReadView peek(state::ServiceId service, bool must_rest = true) const {
     if (!is_whole() || (must_rest && is_occupied())) {
       return {};
     }

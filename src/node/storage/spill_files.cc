@@ -11,10 +11,10 @@ const std::string kDirectory = "spill";
 
 }  // namespace
 
-class SpillFiles::FileArea final : public state::SpillArea {
+class SpillFiles::FileSpillArea final : public state::SpillArea {
  public:
-  FileArea(SpillFiles& files, uint64_t number) : files_(files), number_(number) {}
-  ~FileArea() override { clear(); }
+  FileSpillArea(SpillFiles& files, uint64_t number) : files_(files), number_(number) {}
+  ~FileSpillArea() override { clear(); }
 
   void write(uint64_t address, std::string pages, Done done) override {
     env::File* const file = open(address);
@@ -105,7 +105,7 @@ SpillFiles::SpillFiles(env::Disk& disk, uint64_t memory_bytes_max)
 }
 
 std::unique_ptr<state::SpillArea> SpillFiles::open_area() {
-  return std::make_unique<FileArea>(*this, ++areas_);
+  return std::make_unique<FileSpillArea>(*this, ++areas_);
 }
 
 }  // namespace quorate::node

@@ -35,7 +35,7 @@ class SpillFiles final : public state::SpillDisk {
   [[nodiscard]] state::SpillBudget& budget() override { return budget_; }
 
  private:
-  class FileArea;
+  class FileSpillArea;
 
   env::Disk& disk_;
   state::SpillBudget budget_;

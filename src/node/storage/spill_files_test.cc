@@ -17,8 +17,8 @@
 namespace quorate::node {
 namespace {
 
-using state::Spill;
 using state::SpillHandle;
+using state::SpillStore;
 
 class SpillFilesTest : public ::testing::Test {
  protected:
@@ -27,12 +27,12 @@ class SpillFilesTest : public ::testing::Test {
     files.reset();
     disk = std::make_unique<sim::Disk>(image, world.begin_life());
     files = std::make_unique<SpillFiles>(*disk, 0);
-    spill = std::make_unique<Spill>();
+    spill = std::make_unique<SpillStore>();
     spill->use(*files);
     end = 0;
   }
   std::pair<SpillHandle, std::string> put(char letter) {
-    std::string bytes(Spill::kBlockBytes / 4, letter);
+    std::string bytes(SpillStore::kBlockBytes / 4, letter);
     const SpillHandle item = spill->place(bytes, end);
     spill->put(item, bytes);
     return {item, std::move(bytes)};
@@ -47,7 +47,7 @@ class SpillFilesTest : public ::testing::Test {
   sim::DiskImage image{world};
   std::unique_ptr<sim::Disk> disk;
   std::unique_ptr<SpillFiles> files;
-  std::unique_ptr<Spill> spill;
+  std::unique_ptr<SpillStore> spill;
   uint64_t end = 0;
 };
 
@@ -60,7 +60,7 @@ TEST_F(SpillFilesTest, items_can_be_read_back_and_a_file_is_deleted_with_its_las
     run();
   }
   EXPECT_EQ(file_count(), 1u);
-  EXPECT_GT(spill->file_bytes(), 20 * Spill::kBlockBytes / 4);
+  EXPECT_GT(spill->file_bytes(), 20 * SpillStore::kBlockBytes / 4);
   for (const auto& [item, bytes] : items) {
     EXPECT_EQ(spill->read(item), bytes);
   }

@@ -350,9 +350,9 @@ void ClockFile::save(Duration offset) {
   }
 }
 
-// ---- SnapshotBacklog ----------------------------------------------------------------------------
+// ---- SnapshotWriteThrottle ----------------------------------------------------------------------
 
-void SnapshotBacklog::set_behind(GroupId group, bool is_behind) {
+void SnapshotWriteThrottle::set_behind(GroupId group, bool is_behind) {
   if (is_behind) {
     behind_.insert(group);
   } else {
@@ -360,14 +360,14 @@ void SnapshotBacklog::set_behind(GroupId group, bool is_behind) {
   }
 }
 
-void SnapshotBacklog::on_snapshot_written(uint64_t bytes, Instant now) {
+void SnapshotWriteThrottle::on_snapshot_written(uint64_t bytes, Instant now) {
   written_at_ = now;
   written_bytes_ += bytes;
   const int64_t micros = std::max<int64_t>((now - begun_at_).micros(), 1);
   bytes_per_second_ = written_bytes_ * 1'000'000 / static_cast<uint64_t>(micros);
 }
 
-uint64_t SnapshotBacklog::write_rate_max(Instant now) const {
+uint64_t SnapshotWriteThrottle::write_rate_max(Instant now) const {
   if (behind_.empty() || now - written_at_ >= kStalledAfter) {
     return 0;
   }

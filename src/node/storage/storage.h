@@ -87,13 +87,13 @@ class ClockFile {
   std::optional<Duration> saved_;
 };
 
-// SnapshotBacklog: limits the write rate while the snapshots of a node cannot keep up with its log.
+// Limits the write rate while the snapshots of a node cannot keep up with its log.
 //
 // A group is "behind" if its log has grown to twice the size that triggers a snapshot. Together,
 // these groups may write to their logs at half the speed at which the node writes snapshots. This
 // lets the snapshots catch up: for each 2 MB of snapshots written, those logs grow by at most 1 MB.
 // The class does no I/O and reads no clock.
-class SnapshotBacklog {
+class SnapshotWriteThrottle {
  public:
   // If snapshots have made no progress for this long, writes are no longer throttled. This node's
   // disk may be hung, and must not block writes that the other nodes could commit.
@@ -151,7 +151,7 @@ class Storage {
   [[nodiscard]] bool begin_snapshot() { return !std::exchange(is_snapshotting_, true); }
   void end_snapshot() { is_snapshotting_ = false; }
   [[nodiscard]] bool is_snapshotting() const { return is_snapshotting_; }
-  [[nodiscard]] SnapshotBacklog& backlog() { return backlog_; }
+  [[nodiscard]] SnapshotWriteThrottle& backlog() { return backlog_; }
   // Reports a disk error that this node cannot survive. Only the first error is kept.
   void fail(const Status& status);
   // Records that a flush has to wait for a file descriptor, until on_flushed() is called.
@@ -182,7 +182,7 @@ class Storage {
   std::vector<std::string> notes_;
   bool is_snapshotting_ = false;
   bool is_flush_postponed_ = false;
-  SnapshotBacklog backlog_;
+  SnapshotWriteThrottle backlog_;
   Status failure_;
 };
 

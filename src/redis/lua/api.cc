@@ -106,9 +106,9 @@ void push_reply(lua_State* lua, std::string_view& bytes, int protocol) {
 
 // ---- from Lua to a reply ------------------------------------------------------------------------
 
-class ResultWriter {
+class LuaReplyWriter {
  public:
-  explicit ResultWriter(lua_State* lua)
+  explicit LuaReplyWriter(lua_State* lua)
       : lua_(lua), sandbox_(Sandbox::of(lua)), job_(sandbox_.job()), reply_(job_.call.reply) {}
 
   // Writes the value on top of the Lua stack as a reply, and pops it.
@@ -148,7 +148,7 @@ class ResultWriter {
   }
 
   // Writes a Lua table that stands for a single value, such as {err = "..."} or {double = 1.5}.
-  // Returns false for any other table. The class Reply cannot write big numbers, or verbatim
+  // Returns false for any other table. The class ReplyWriter cannot write big numbers, or verbatim
   // strings other than "txt". So this function writes the most similar type, and then patches the
   // type byte or the format name in the output.
   bool write_scalar(int table) {
@@ -224,15 +224,15 @@ class ResultWriter {
 
   lua_State* lua_;
   Sandbox& sandbox_;
-  ScriptJob& job_;
-  Reply& reply_;
+  RunningScript& job_;
+  ReplyWriter& reply_;
   const size_t begin_ = reply_.out().size();
 };
 
 // ---- commands -----------------------------------------------------------------------------------
 
 // Copies the Lua arguments into job.words. Returns an error text, or an empty string.
-std::string_view take_words(lua_State* lua, ScriptJob& job) {
+std::string_view take_words(lua_State* lua, RunningScript& job) {
   demand(lua, !job.is_loading,
          "ERR redis.call/pcall can only be called inside a script invocation");
   job.words.clear();
@@ -257,7 +257,7 @@ std::string_view take_words(lua_State* lua, ScriptJob& job) {
   return "";
 }
 
-std::string_view command_error(const ScriptJob& job) {
+std::string_view command_error(const RunningScript& job) {
   static constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
   std::string error;
   const Command* const command = find_command(job.words, error);
@@ -283,7 +283,7 @@ std::string_view command_error(const ScriptJob& job) {
 template <bool kRaises>
 int call_command(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
-  ScriptJob& job = sandbox.job();
+  RunningScript& job = sandbox.job();
   // The script has caught a limit error, so it will be undone. Stop it now: a command that is over
   // budget fails before it yields, so a loop of them would block the event loop.
   if (!job.call.session.limit.ok()) {
@@ -292,7 +292,7 @@ int call_command(lua_State* lua) {
   }
   std::string_view error = take_words(lua, job);
   job.text.clear();
-  Reply reply(job.text, job.protocol, limits::kRedisReplyBytesMax);
+  ReplyWriter reply(job.text, job.protocol, limits::kRedisReplyBytesMax);
   if (error.empty() && is_word(job.words[0], "info")) {
     reply.verbatim("# Server\r\nredis_version:" + std::string(kRedisVersion) + "\r\n");
   } else if (!error.empty() || !(error = command_error(job)).empty()) {
@@ -313,7 +313,7 @@ int call_command(lua_State* lua) {
   return 1;
 }
 
-bool has_rights(const ScriptJob& job) {
+bool has_rights(const RunningScript& job) {
   std::string error;
   const Command* const command = find_command(job.words, error);
   KeyUses uses;
@@ -331,7 +331,7 @@ bool has_rights(const ScriptJob& job) {
 }
 
 int check_rights(lua_State* lua) {
-  ScriptJob& job = Sandbox::of(lua).job();
+  RunningScript& job = Sandbox::of(lua).job();
   const std::string_view error = take_words(lua, job);
   demand(lua, error.empty(), error);
   demand(lua, find_command(job.words[0]) != nullptr,
@@ -456,7 +456,7 @@ uint8_t read_flags(lua_State* lua) {
 }
 
 int register_function(lua_State* lua) {
-  ScriptJob& job = Sandbox::of(lua).job();
+  RunningScript& job = Sandbox::of(lua).job();
   demand(lua, job.is_loading,
          "ERR redis.register_function can only be called on FUNCTION LOAD command");
   demand(lua, lua_gettop(lua) == 1 || lua_gettop(lua) == 2,
@@ -547,7 +547,7 @@ void add_redis(lua_State* lua, bool is_loading) {
                       {"debug", [](lua_State*) { return 0; }}});
 }
 
-void write_result(lua_State* lua) { ResultWriter(lua).write(0); }
+void write_result(lua_State* lua) { LuaReplyWriter(lua).write(0); }
 
 std::array<char, 40> sha1_digits(std::string_view bytes) {
   unsigned char hash[SHA_DIGEST_LENGTH];

@@ -151,7 +151,7 @@ int pack_messages(lua_State* lua) {
   return 1;
 }
 
-struct Unpacker {
+struct MsgpackDecoder {
   lua_State* lua;
   std::string_view rest;
 
@@ -226,7 +226,7 @@ int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
   }
   const bool takes_all = limit == 0 && offset == 0;
   lua_settop(lua, 1);
-  Unpacker unpacker{lua, bytes.substr(static_cast<size_t>(offset))};
+  MsgpackDecoder unpacker{lua, bytes.substr(static_cast<size_t>(offset))};
   while (!unpacker.rest.empty() && (takes_all || limit-- > 0)) {
     unpacker.push_value(0);
   }
@@ -239,9 +239,9 @@ int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
 
 // Parses the format string of the Lua library struct, such as ">I2s", item by item. The string is
 // the Lua function's first argument.
-class StructFormat {
+class StructFormatParser {
  public:
-  explicit StructFormat(lua_State* lua) : lua_(lua), at_(luaL_checkstring(lua, 1)) {}
+  explicit StructFormatParser(lua_State* lua) : lua_(lua), at_(luaL_checkstring(lua, 1)) {}
 
   // Advances to the next format item that occupies bytes, past options such as ">". `offset` is the
   // end of the previous item in the packed data.
@@ -306,7 +306,7 @@ class StructFormat {
 };
 
 int pack_struct(lua_State* lua) {
-  StructFormat format(lua);
+  StructFormatParser format(lua);
   lua_pushnil(lua);  // so that a missing argument reads as nil, not as the StringBuilder's slot
   StringBuilder text(lua);
   for (int at = 2; format.next(text.size());) {
@@ -338,7 +338,7 @@ int pack_struct(lua_State* lua) {
 }
 
 int unpack_struct(lua_State* lua) {
-  StructFormat format(lua);
+  StructFormatParser format(lua);
   const std::string_view bytes = check_text(lua, 2);
   auto at = static_cast<size_t>(luaL_optinteger(lua, 3, 1));
   luaL_argcheck(lua, at-- > 0, 3, "offset must be 1 or greater");
@@ -382,7 +382,7 @@ int unpack_struct(lua_State* lua) {
 
 int size_of_struct(lua_State* lua) {
   size_t size = 0;
-  for (StructFormat format(lua); format.next(size); size += format.padding + format.size) {
+  for (StructFormatParser format(lua); format.next(size); size += format.padding + format.size) {
     luaL_argcheck(
         lua, !format.is_text() || format.size > 0, 1,
         format.letter == 's' ? "option 's' has no fixed size" : "option 'c0' has no fixed size");

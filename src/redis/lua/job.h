@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// ScriptJob: the state of one command while it runs in a sandbox. Also declares the sandbox's
+// RunningScript: the state of one command while it runs in a sandbox. Also declares the sandbox's
 // libraries.
 #pragma once
 
@@ -24,7 +24,7 @@ enum JsonSetting : size_t {
   kDecodesInvalid,
 };
 
-struct ScriptJob {
+struct RunningScript {
   Call& call;
   const Interpreter::Invocation& invocation;
 

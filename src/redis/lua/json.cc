@@ -137,7 +137,7 @@ class JsonWriter {
 
   lua_State* lua_;
   StringBuilder& text_;
-  const decltype(ScriptJob::json)& settings_;
+  const decltype(RunningScript::json)& settings_;
 };
 
 // Parses JSON into Lua values. The input is a C string, so it ends at its first zero byte.
@@ -155,7 +155,7 @@ class JsonReader {
 
  private:
   // The kind of a token. For punctuation such as '{' or ',', the kind is the character itself.
-  enum Kind : char { kString = '"', kScalar = 's', kWrong = '!' };
+  enum TokenKind : char { kString = '"', kScalar = 's', kWrong = '!' };
 
   void expect(char kind, const char* expected) {
     if (kind_ != kind) {

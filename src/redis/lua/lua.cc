@@ -49,7 +49,7 @@ int describe_error(lua_State* lua) {
 // Pushes the compiled script, which is cached in the registry under its hash.
 int push_script(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
-  const Interpreter::Source& source = sandbox.job().invocation.source;
+  const Interpreter::ScriptSource& source = sandbox.job().invocation.source;
   if (push_field(lua, LUA_REGISTRYINDEX, source.hash) != LUA_TFUNCTION) {
     lua_pop(lua, 1);
     if (!sandbox.compile(lua, source.code, "@user_script")) {
@@ -66,7 +66,7 @@ int push_script(lua_State* lua) {
 // cached in the Lua registry under the hash of the library's source.
 int load_library(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
-  ScriptJob& job = sandbox.job();
+  RunningScript& job = sandbox.job();
   lua_pushcfunction(lua, describe_error);
   if (!sandbox.compile(lua, job.invocation.source.code, "@user_function")) {
     raise_with(lua, "ERR Error compiling function: ");
@@ -105,7 +105,7 @@ void push_words(lua_State* lua, Arguments words) {
 }
 
 int run_job(lua_State* lua) {
-  ScriptJob& job = Sandbox::of(lua).job();
+  RunningScript& job = Sandbox::of(lua).job();
   const Interpreter::Invocation& invocation = job.invocation;
   const bool is_script = invocation.function.empty();
   lua_pushcfunction(lua, describe_error);
@@ -137,10 +137,10 @@ int run_job(lua_State* lua) {
   return 0;
 }
 
-class Lua final : public Interpreter {
+class LuaInterpreter final : public Interpreter {
  public:
-  void compile(Call& call, Source script) override { perform(call, {script}, push_script); }
-  std::vector<Function> load(Call& call, Source library) override {
+  void compile(Call& call, ScriptSource script) override { perform(call, {script}, push_script); }
+  std::vector<Function> load(Call& call, ScriptSource library) override {
     return perform(call, {library}, load_library);
   }
   void run(Call& call, const Invocation& invocation) override {
@@ -153,30 +153,31 @@ class Lua final : public Interpreter {
   }
 
  private:
-  struct Tenant {
+  struct TenantSandbox {
     std::string user;
     uint32_t keyspace = 0;
     Sandbox sandbox;
   };
 
   std::vector<Function> perform(Call& call, const Invocation& invocation, lua_CFunction body) {
-    ScriptJob job{.call = call,
-                  .invocation = invocation,
-                  .random = mix64(call.random() + static_cast<uint64_t>(call.now().micros()))};
+    RunningScript job{.call = call,
+                      .invocation = invocation,
+                      .random = mix64(call.random() + static_cast<uint64_t>(call.now().micros()))};
     sandbox_of(call.session).enter(job, body);
     return std::move(job.functions);
   }
 
-  Sandbox& sandbox_of(const Session& session) {
+  Sandbox& sandbox_of(const BatchContext& session) {
     size_t bytes = 0;
     size_t count = 0;
-    tenants_.remove_if([&](const Tenant& tenant) {
+    tenants_.remove_if([&](const TenantSandbox& tenant) {
       bytes += tenant.sandbox.bytes();
       return bytes > kKeptBytesMax || ++count > kKeptSandboxesMax;
     });
-    const auto found = std::find_if(tenants_.begin(), tenants_.end(), [&](const Tenant& tenant) {
-      return tenant.user == session.access.user && tenant.keyspace == session.view.keyspace();
-    });
+    const auto found =
+        std::find_if(tenants_.begin(), tenants_.end(), [&](const TenantSandbox& tenant) {
+          return tenant.user == session.access.user && tenant.keyspace == session.view.keyspace();
+        });
     if (found == tenants_.end()) {
       tenants_.emplace_front().user = session.access.user;
       tenants_.front().keyspace = session.view.keyspace();
@@ -186,7 +187,7 @@ class Lua final : public Interpreter {
     return tenants_.front().sandbox;
   }
 
-  std::list<Tenant> tenants_;  // most recently used first
+  std::list<TenantSandbox> tenants_;  // most recently used first
 };
 
 }  // namespace
@@ -194,6 +195,6 @@ class Lua final : public Interpreter {
 
 namespace quorate::redis {
 
-std::unique_ptr<Interpreter> make_lua() { return std::make_unique<lua::Lua>(); }
+std::unique_ptr<Interpreter> make_lua() { return std::make_unique<lua::LuaInterpreter>(); }
 
 }  // namespace quorate::redis

@@ -55,14 +55,14 @@ bool is_large_hash_part(size_t bytes) {
 // Registers a sandbox while it runs a script, so that __wrap_strcoll(), which gets no lua_State,
 // can find it. A thread may have several paused scripts. Each runs on its own C stack, so a stack
 // address identifies the sandbox.
-class EnteredSandbox {
+class ActiveSandboxGuard {
  public:
-  EnteredSandbox(Sandbox& sandbox, const void* frame) : sandbox_(sandbox), frame_(frame) {
+  ActiveSandboxGuard(Sandbox& sandbox, const void* frame) : sandbox_(sandbox), frame_(frame) {
     all_.push_back(this);
   }
-  ~EnteredSandbox() { std::erase(all_, this); }
-  EnteredSandbox(const EnteredSandbox&) = delete;
-  EnteredSandbox& operator=(const EnteredSandbox&) = delete;
+  ~ActiveSandboxGuard() { std::erase(all_, this); }
+  ActiveSandboxGuard(const ActiveSandboxGuard&) = delete;
+  ActiveSandboxGuard& operator=(const ActiveSandboxGuard&) = delete;
 
   static bool exists() { return !all_.empty(); }
   // Returns the sandbox whose script runs on the C stack that contains `frame`. Stacks grow
@@ -70,14 +70,14 @@ class EnteredSandbox {
   // belongs to a function that Lua has called.
   static Sandbox& of(const void* frame) {
     ASSERT(!all_.empty(), "Lua must run inside Sandbox::enter()");
-    const auto distance = [frame](const EnteredSandbox* entered) {
+    const auto distance = [frame](const ActiveSandboxGuard* entered) {
       return reinterpret_cast<uintptr_t>(entered->frame_) - reinterpret_cast<uintptr_t>(frame);
     };
     return std::ranges::min(all_, {}, distance)->sandbox_;
   }
 
  private:
-  static inline thread_local std::vector<const EnteredSandbox*> all_;
+  static inline thread_local std::vector<const ActiveSandboxGuard*> all_;
   Sandbox& sandbox_;
   const void* const frame_;
 };
@@ -90,14 +90,14 @@ class EnteredSandbox {
 extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right) {
   const int order = std::strcmp(left, right);
   // There may be no sandbox: a program that embeds a node can call the Lua library directly.
-  if (order == 0 && EnteredSandbox::exists()) {
-    EnteredSandbox::of(__builtin_frame_address(0)).work(2);
+  if (order == 0 && ActiveSandboxGuard::exists()) {
+    ActiveSandboxGuard::of(__builtin_frame_address(0)).work(2);
   }
   return order;
 }
 
-void Sandbox::enter(ScriptJob& job, lua_CFunction body) {
-  const EnteredSandbox entered(*this, __builtin_frame_address(0));
+void Sandbox::enter(RunningScript& job, lua_CFunction body) {
+  const ActiveSandboxGuard entered(*this, __builtin_frame_address(0));
   job_ = &job;
   collect_at_ = bytes_ + kHeapBytesMax / 4;
   int status = 0;

@@ -4,7 +4,7 @@
 // Lua errors and abandon() unwind with longjmp, and any call of the Lua API or of work() may
 // trigger them. So no object with a destructor may be alive on the stack across such a call, and no
 // exception may be thrown inside enter(). Buffers must be members of an outer object, such as
-// ScriptJob.
+// RunningScript.
 #pragma once
 
 #include <csetjmp>
@@ -23,7 +23,7 @@ namespace quorate::redis::lua {
 inline constexpr int kNestingMax = 1000;
 inline constexpr size_t kHeapBytesMax = 64 * 1024 * 1024;
 
-struct ScriptJob;
+struct RunningScript;
 
 class Sandbox {
  public:
@@ -39,7 +39,7 @@ class Sandbox {
 
   // Calls `body` with an empty Lua stack, and first creates the Lua state if there is none. If
   // `body` raises a Lua error, the Redis command fails with the text of that error.
-  void enter(ScriptJob& job, lua_CFunction body);
+  void enter(RunningScript& job, lua_CFunction body);
   // Aborts the script: jumps back to enter(), bypassing any pcall, and frees the Lua state.
   // `outcome` becomes the outcome of the Redis command. To make the command reply with an error,
   // pass kDone and the message as `error`.
@@ -60,7 +60,7 @@ class Sandbox {
   // hook of `lua` run at every instruction. Call it before a script creates a coroutine.
   static void prepare_coroutine(lua_State* lua);
 
-  [[nodiscard]] ScriptJob& job() const { return *job_; }
+  [[nodiscard]] RunningScript& job() const { return *job_; }
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
  private:
@@ -89,7 +89,7 @@ class Sandbox {
   // inspects these allocations, which have the size of the hash part of a large table.
   std::vector<std::string_view> hash_parts_;
 
-  ScriptJob* job_ = nullptr;
+  RunningScript* job_ = nullptr;
   size_t ticks_ = 0;
   std::jmp_buf exit_ = {};
   Outcome outcome_ = Outcome::kDone;

@@ -232,7 +232,7 @@ void SetOperation::write_sorted() {
     call_.maybe_yield(12);
     return true;
   });
-  const MemberList list(call_.reply, sorted.size(), with_scores_);
+  const MemberReplyWriter list(call_.reply, sorted.size(), with_scores_);
   for (; !sorted.empty(); sorted.erase(sorted.begin())) {
     const auto& [row, score] = *sorted.begin();
     list.write({ScoredMember::of_row(row).member, score});

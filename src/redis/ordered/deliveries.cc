@@ -25,9 +25,9 @@ int64_t idle_millis(const Call& call, const PendingEntry& pending) {
 
 // ---- reading ------------------------------------------------------------------------------------
 
-class StreamRead {
+class XreadCommand {
  public:
-  explicit StreamRead(Call& call);
+  explicit XreadCommand(Call& call);
   void run();
 
  private:
@@ -53,7 +53,7 @@ class StreamRead {
   std::vector<EntryId> positions_;
 };
 
-StreamRead::StreamRead(Call& call) : call_(call) {
+XreadCommand::XreadCommand(Call& call) : call_(call) {
   size_t at = 1;
   while (!call.is(at, "streams")) {
     at = read_option(at);
@@ -73,7 +73,7 @@ StreamRead::StreamRead(Call& call) : call_(call) {
 }
 
 // Returns the position of the next option.
-size_t StreamRead::read_option(size_t at) {
+size_t XreadCommand::read_option(size_t at) {
   if (call_.is(at, "block")) {
     timeout_millis_ = timeout_in_millis(call_, ++at);
   } else if (call_.is(at, "count")) {
@@ -95,7 +95,7 @@ size_t StreamRead::read_option(size_t at) {
   return at + 1;
 }
 
-EntryId StreamRead::read_position(size_t index) const {
+EntryId XreadCommand::read_position(size_t index) const {
   const std::string_view text = call_.arguments.last(keys_.size())[index];
   Stream stream(call_, keys_[index]);
   if (!has_group_) {
@@ -103,7 +103,7 @@ EntryId StreamRead::read_position(size_t index) const {
                   "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                   "<group> <consumer> option.");
     if (call_.is(call_.size() - keys_.size() + index, "+")) {
-      const EntryId newest = stream.id_at(SequenceEnd::kLast);
+      const EntryId newest = stream.id_at(SequenceSide::kLast);
       if (newest == kLeastId) {
         return stream.last_id;
       }
@@ -126,9 +126,9 @@ EntryId StreamRead::read_position(size_t index) const {
   return id_of(text);
 }
 
-void StreamRead::run() {
-  Reply& reply = call_.reply;
-  const Reply::Savepoint mark = reply.mark();
+void XreadCommand::run() {
+  ReplyWriter& reply = call_.reply;
+  const ReplyWriter::Savepoint mark = reply.mark();
   size_t served = 0;
   for (size_t index = 0; index < keys_.size(); ++index) {
     if (serve(keys_[index], positions_[index])) {
@@ -153,12 +153,12 @@ void StreamRead::run() {
   reply.null_array();
 }
 
-bool StreamRead::serve(std::string_view key, EntryId after) const {
+bool XreadCommand::serve(std::string_view key, EntryId after) const {
   Stream stream(call_, key);
   if (has_group_) {
     return serve_group(stream, after);
   }
-  if (stream.id_at(SequenceEnd::kLast) <= after) {
+  if (stream.id_at(SequenceSide::kLast) <= after) {
     return false;
   }
   write_key(key);
@@ -166,9 +166,9 @@ bool StreamRead::serve(std::string_view key, EntryId after) const {
   return true;
 }
 
-bool StreamRead::serve_group(Stream& stream, EntryId after) const {
+bool XreadCommand::serve_group(Stream& stream, EntryId after) const {
   ConsumerGroup group(stream, *group_);
-  if (after == kLargestId && stream.id_at(SequenceEnd::kLast) <= group.last_id) {
+  if (after == kLargestId && stream.id_at(SequenceSide::kLast) <= group.last_id) {
     group.note_empty_poll(consumer_);
     stream.save_changes();
     return false;
@@ -183,39 +183,40 @@ bool StreamRead::serve_group(Stream& stream, EntryId after) const {
   return true;
 }
 
-void StreamRead::write_key(std::string_view key) const {
+void XreadCommand::write_key(std::string_view key) const {
   if (call_.reply.protocol() == 2) {
     call_.reply.array(2);
   }
   call_.reply.bulk(key);
 }
 
-void StreamRead::deliver_new(const Stream& stream, ConsumerGroup& group) const {
+void XreadCommand::deliver_new(const Stream& stream, ConsumerGroup& group) const {
   group.see(consumer_, needs_acknowledgements_);
   const PendingEntry pending{std::string(consumer_), call_.now().millis()};
-  const Reply::Savepoint mark = call_.reply.mark();
+  const ReplyWriter::Savepoint mark = call_.reply.mark();
   uint64_t count = 0;
-  stream.for_each(group.last_id.next(), kLargestId, SequenceEnd::kFirst, [&](const Entry& entry) {
-    stream.write_entry(entry);
-    group.advance(entry.id, count == 0);
-    if (needs_acknowledgements_) {
-      group.assign(entry.id, pending);
-    }
-    return ++count < count_max_;
-  });
+  stream.for_each(group.last_id.next(), kLargestId, SequenceSide::kFirst,
+                  [&](const StreamEntry& entry) {
+                    stream.write_entry(entry);
+                    group.advance(entry.id, count == 0);
+                    if (needs_acknowledgements_) {
+                      group.assign(entry.id, pending);
+                    }
+                    return ++count < count_max_;
+                  });
   call_.reply.array_since(mark, count);
   group.save();
 }
 
-void StreamRead::deliver_again(const Stream& stream, const ConsumerGroup& group,
-                               EntryId after) const {
+void XreadCommand::deliver_again(const Stream& stream, const ConsumerGroup& group,
+                                 EntryId after) const {
   CollectionRows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row());
   if (at.valid() || !group.consumers.find(consumer_).has_value()) {
     group.see(consumer_, false);
   } else {
     group.note_empty_poll(consumer_);
   }
-  const Reply::Savepoint mark = call_.reply.mark();
+  const ReplyWriter::Savepoint mark = call_.reply.mark();
   uint64_t count = 0;
   for (; at.valid() && count < count_max_; at.next(), ++count) {
     const EntryId id = EntryId::of_row(at.name());
@@ -234,10 +235,10 @@ void StreamRead::deliver_again(const Stream& stream, const ConsumerGroup& group,
 // ---- pending entries ----------------------------------------------------------------------------
 
 void write_pending_summary(Call& call, const ConsumerGroup& group) {
-  Reply& reply = call.reply;
+  ReplyWriter& reply = call.reply;
   reply.array(4);
   write_count(call, group.pending.size());
-  for (const SequenceEnd end : {SequenceEnd::kFirst, SequenceEnd::kLast}) {
+  for (const SequenceSide end : {SequenceSide::kFirst, SequenceSide::kLast}) {
     const CollectionRows::Cursor at = at_end(group.pending, end);
     if (at.valid()) {
       reply.bulk(EntryId::of_row(at.name()).text());
@@ -245,7 +246,7 @@ void write_pending_summary(Call& call, const ConsumerGroup& group) {
       reply.null();
     }
   }
-  const Reply::Savepoint mark = reply.mark();
+  const ReplyWriter::Savepoint mark = reply.mark();
   size_t consumers = 0;
   for (CollectionRows::Cursor at = group.consumers.first(); at.valid(); at.next()) {
     if (const uint64_t count = group.pending_of(at.name()).size(); count > 0) {
@@ -262,7 +263,7 @@ void write_pending_summary(Call& call, const ConsumerGroup& group) {
 }
 
 // The state of an XCLAIM or XAUTOCLAIM, which transfers pending entries to a consumer.
-struct StreamClaim {
+struct XclaimCommand {
   Call& call;
   Stream stream{call, call[1]};
   ConsumerGroup group{stream, call[2]};
@@ -281,7 +282,7 @@ struct StreamClaim {
 };
 
 // Reads an option of XCLAIM, and returns the position of the next one.
-size_t StreamClaim::read_option(size_t at, EntryId& last_id) {
+size_t XclaimCommand::read_option(size_t at, EntryId& last_id) {
   const int64_t now = call.now().millis();
   const bool has_value = at + 1 < call.size();
   if (call.is(at, "force")) {
@@ -304,7 +305,7 @@ size_t StreamClaim::read_option(size_t at, EntryId& last_id) {
   return at + 1;
 }
 
-void StreamClaim::claim_entry(EntryId id) {
+void XclaimCommand::claim_entry(EntryId id) {
   if (!stream.has(id)) {
     if (group.acknowledge(id)) {
       deleted.push_back(id);
@@ -324,14 +325,14 @@ void StreamClaim::claim_entry(EntryId id) {
   claimed.push_back(id);
 }
 
-void StreamClaim::save() {
+void XclaimCommand::save() {
   if (claimed.empty()) {
     group.note_empty_poll(call[3]);
   }
   stream.save_changes();
 }
 
-void StreamClaim::write(const std::vector<EntryId>& ids, bool with_fields) const {
+void XclaimCommand::write(const std::vector<EntryId>& ids, bool with_fields) const {
   call.reply.array(ids.size());
   for (const EntryId id : ids) {
     call.maybe_yield();
@@ -347,7 +348,7 @@ void StreamClaim::write(const std::vector<EntryId>& ids, bool with_fields) const
 
 void xread(Call& call) {
   call.count_lookups();  // also for XREADGROUP, which is a write
-  StreamRead(call).run();
+  XreadCommand(call).run();
 }
 
 void xread_keys(Arguments arguments, KeyUses& uses) {
@@ -389,8 +390,8 @@ void xpending(Call& call) {
   const size_t range_at = call.is(3, "idle") ? 5 : 3;
   const int64_t idle_millis_min = call.is(3, "idle") ? call.integer(4) : 0;
   const int64_t max = has_range ? call.integer(range_at + 2) : 0;
-  const EntryId first = has_range ? bound_of(call[range_at], SequenceEnd::kFirst) : kLeastId;
-  const EntryId last = has_range ? bound_of(call[range_at + 1], SequenceEnd::kLast) : kLeastId;
+  const EntryId first = has_range ? bound_of(call[range_at], SequenceSide::kFirst) : kLeastId;
+  const EntryId last = has_range ? bound_of(call[range_at + 1], SequenceSide::kLast) : kLeastId;
   Stream stream(call, call[1]);
   const ConsumerGroup group(stream, call[2]);
   require_key_and_group(group, call[1], call[2]);
@@ -399,7 +400,7 @@ void xpending(Call& call) {
   }
   const CollectionRows rows =
       range_at + 3 < call.size() ? group.pending_of(call[range_at + 3]) : group.pending;
-  const Reply::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint mark = call.reply.mark();
   int64_t count = 0;
   for (CollectionRows::Cursor at = rows.at_or_after(first.row());
        count < max && at.valid() && EntryId::of_row(at.name()) <= last; at.next()) {
@@ -418,7 +419,7 @@ void xpending(Call& call) {
 
 void xclaim(Call& call) {
   call.count_lookups(1);
-  StreamClaim claim{call};
+  XclaimCommand claim{call};
   require_key_and_group(claim.group, call[1], call[2]);
   claim.idle_millis_min = call.integer(4, "ERR Invalid min-idle-time argument for XCLAIM");
   size_t options_at = 5;
@@ -446,7 +447,7 @@ void xautoclaim(Call& call) {
   constexpr char kWrongCount[] = "ERR COUNT must be > 0";
   const int64_t idle_millis_min =
       call.integer(4, "ERR Invalid min-idle-time argument for XAUTOCLAIM");
-  const EntryId first = bound_of(call[5], SequenceEnd::kFirst);
+  const EntryId first = bound_of(call[5], SequenceSide::kFirst);
   uint64_t max = 100;
   bool only_ids = false;
   for (size_t at = 6; at < call.size(); ++at) {
@@ -458,7 +459,7 @@ void xautoclaim(Call& call) {
       Call::require(only_ids, kSyntaxError);
     }
   }
-  StreamClaim claim{.call = call, .idle_millis_min = idle_millis_min, .only_ids = only_ids};
+  XclaimCommand claim{.call = call, .idle_millis_min = idle_millis_min, .only_ids = only_ids};
   require_key_and_group(claim.group, call[1], call[2]);
   CollectionRows::Cursor at = claim.group.pending.at_or_after(first.row());
   for (uint64_t visits = 0; at.valid() && visits < max * kVisitsPerEntry &&

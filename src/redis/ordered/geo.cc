@@ -27,7 +27,7 @@ Score unit_at(const Call& call, size_t at) {
   return *unit;
 }
 
-void write_place(Reply& reply, GeoPoint point) {
+void write_place(ReplyWriter& reply, GeoPoint point) {
   reply.array(2);
   reply.number(coordinate_text(point.longitude));
   reply.number(coordinate_text(point.latitude));
@@ -266,7 +266,7 @@ GeoSearch::Hits GeoSearch::hits() const {
 }
 
 void GeoSearch::write(const Hits& hits) const {
-  Reply& reply = call_.reply;
+  ReplyWriter& reply = call_.reply;
   reply.array(hits.size());
   for (const auto& [order, hit] : hits) {
     const auto [member, score] = ScoredMember::of_row(hit.row);

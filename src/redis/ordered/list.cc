@@ -64,7 +64,7 @@ void require_element_size(std::string_view element) {
 class List::BlockCursor {
  public:
   // Starts at the end `from` of the list, and moves towards the other end.
-  BlockCursor(List& list, SequenceEnd from) : list_(list), from_(from), end_(from) {
+  BlockCursor(List& list, SequenceSide from) : list_(list), from_(from), end_(from) {
     if (count() == 0) {
       next();
     }
@@ -72,12 +72,12 @@ class List::BlockCursor {
   // Starts at the block in `row`, and moves towards the tail of the list.
   BlockCursor(List& list, CollectionRows::Cursor row) : list_(list), row_(std::move(row)) {}
   // Visits only the list's last block.
-  explicit BlockCursor(List& list) : list_(list), end_(SequenceEnd::kLast) {}
+  explicit BlockCursor(List& list) : list_(list), end_(SequenceSide::kLast) {}
 
   [[nodiscard]] bool valid() const { return end_.has_value() || row_.has_value(); }
   // For a valid cursor, exactly one of these is set: end() at the list's first or last block, and
   // row() at any block between them.
-  [[nodiscard]] const std::optional<SequenceEnd>& end() const { return end_; }
+  [[nodiscard]] const std::optional<SequenceSide>& end() const { return end_; }
   [[nodiscard]] const std::optional<CollectionRows::Cursor>& row() const { return row_; }
 
   [[nodiscard]] uint64_t count() const {
@@ -117,13 +117,13 @@ class List::BlockCursor {
   }
 
  private:
-  static SequenceEnd opposite(SequenceEnd end) {
-    return end == SequenceEnd::kFirst ? SequenceEnd::kLast : SequenceEnd::kFirst;
+  static SequenceSide opposite(SequenceSide end) {
+    return end == SequenceSide::kFirst ? SequenceSide::kLast : SequenceSide::kFirst;
   }
 
   List& list_;
-  SequenceEnd from_ = SequenceEnd::kFirst;
-  std::optional<SequenceEnd> end_;
+  SequenceSide from_ = SequenceSide::kFirst;
+  std::optional<SequenceSide> end_;
   std::optional<CollectionRows::Cursor> row_;
 };
 
@@ -152,7 +152,7 @@ List::Elements List::decode_block(std::string_view bytes, uint64_t elements) {
   constexpr size_t kDigitsMax = 20;
   Elements decoded(std::min(elements, kBlockCountMax));
   digits_.clear();
-  compact::Iterator at(bytes, 0);
+  compact::MemberIterator at(bytes, 0);
   for (std::string_view& element : decoded) {
     element = at.next() ? at.member() : std::string_view();
     if (at.is_integer()) {
@@ -166,13 +166,13 @@ List::Elements List::decode_block(std::string_view bytes, uint64_t elements) {
 
 // ---- the ends -----------------------------------------------------------------------------------
 
-void List::push(SequenceEnd end, std::string_view element) {
+void List::push(SequenceSide end, std::string_view element) {
   require_element_size(element);
   append(end, element);
   ++count;
 }
 
-void List::append(SequenceEnd end, std::string_view element) {
+void List::append(SequenceSide end, std::string_view element) {
   call().maybe_yield(2);
   EndBlock& block = block_at(end);
   const size_t size = size_in_block(element);
@@ -185,7 +185,7 @@ void List::append(SequenceEnd end, std::string_view element) {
   if (size > kBlockBytesMax) {
     return append_row(end, {element});
   }
-  if (end == SequenceEnd::kFirst) {
+  if (end == SequenceSide::kFirst) {
     std::string bytes;
     bytes.reserve(size + block.bytes.size());
     compact::append(bytes, element);
@@ -196,11 +196,11 @@ void List::append(SequenceEnd end, std::string_view element) {
   ++block.count;
 }
 
-void List::append_row(SequenceEnd end, const Elements& elements) {
+void List::append_row(SequenceSide end, const Elements& elements) {
   const CollectionRows::Cursor outer = at_end(rows_, end);
   if (!outer.valid()) {
     write_row(kFirstPosition, elements);
-  } else if (end == SequenceEnd::kFirst) {
+  } else if (end == SequenceSide::kFirst) {
     write_row(position_of(outer) - kGap * elements.size(), elements);
   } else {
     write_row(position_of(outer) + kGap * count_of(outer), elements);
@@ -220,7 +220,7 @@ void List::write_row(Position position, const Elements& elements) {
 // row), it erases the row and makes the leftover elements the list's first or last block. Shrinking
 // the row in place would break the regular spacing of rows, which lets LINDEX find an element with
 // one seek (see list.h).
-void List::pop(SequenceEnd end, uint64_t max, const Visit& visit) {
+void List::pop(SequenceSide end, uint64_t max, const Visit& visit) {
   while (max > 0 && count > 0) {
     const BlockCursor block(*this, end);
     if (max == 1 && block.end().has_value()) {
@@ -229,9 +229,9 @@ void List::pop(SequenceEnd end, uint64_t max, const Visit& visit) {
     const Elements elements = block.elements();
     const size_t popped = std::min<size_t>(max, elements.size());
     for (size_t done = 0; done < popped; ++done) {
-      visit(elements[end == SequenceEnd::kFirst ? done : elements.size() - 1 - done]);
+      visit(elements[end == SequenceSide::kFirst ? done : elements.size() - 1 - done]);
     }
-    const auto rest = std::span(elements).subspan(end == SequenceEnd::kFirst ? popped : 0,
+    const auto rest = std::span(elements).subspan(end == SequenceSide::kFirst ? popped : 0,
                                                   elements.size() - popped);
     block_at(block.end().value_or(end)) = {rest.size(), encode_block(rest)};
     if (block.row().has_value()) {
@@ -244,10 +244,10 @@ void List::pop(SequenceEnd end, uint64_t max, const Visit& visit) {
 
 // Pops one element from the first or last block by editing its encoded bytes in place. This is the
 // fast path for the usual pop of a job queue.
-void List::pop_from_head(EndBlock& block, SequenceEnd end, const Visit& visit) {
+void List::pop_from_head(EndBlock& block, SequenceSide end, const Visit& visit) {
   call().maybe_yield(1 + block.count / 2);
-  compact::Iterator at(block.bytes, 0);
-  for (uint64_t steps = end == SequenceEnd::kLast ? block.count : 1; steps > 0; --steps) {
+  compact::MemberIterator at(block.bytes, 0);
+  for (uint64_t steps = end == SequenceSide::kLast ? block.count : 1; steps > 0; --steps) {
     (void)at.next();
   }
   visit(at.member());
@@ -260,7 +260,7 @@ void List::pop_from_head(EndBlock& block, SequenceEnd end, const Visit& visit) {
 
 List::BlockCursor List::seek(uint64_t& index) {
   if (index < ends_[0].count) {
-    return {*this, SequenceEnd::kFirst};
+    return {*this, SequenceSide::kFirst};
   }
   index -= ends_[0].count;
   const uint64_t total = count_in_rows();
@@ -274,13 +274,13 @@ List::BlockCursor List::seek(uint64_t& index) {
     index = static_cast<uint64_t>((position - position_of(row)) / kGap);
     return {*this, std::move(row)};
   }
-  const SequenceEnd from = index < total / 2 ? SequenceEnd::kFirst : SequenceEnd::kLast;
-  uint64_t distance = from == SequenceEnd::kFirst ? index : total - 1 - index;
+  const SequenceSide from = index < total / 2 ? SequenceSide::kFirst : SequenceSide::kLast;
+  uint64_t distance = from == SequenceSide::kFirst ? index : total - 1 - index;
   CollectionRows::Cursor row = at_end(rows_, from);
   for (; distance >= count_of(row); step(row, from)) {
     distance -= count_of(row);
   }
-  index = from == SequenceEnd::kFirst ? distance : count_of(row) - 1 - distance;
+  index = from == SequenceSide::kFirst ? distance : count_of(row) - 1 - distance;
   return {*this, std::move(row)};
 }
 
@@ -299,10 +299,10 @@ void List::for_each(ElementRange span, const Visit& visit) {
   }
 }
 
-void List::search(SequenceEnd from, const std::function<bool(std::string_view)>& is_last) {
+void List::search(SequenceSide from, const std::function<bool(std::string_view)>& is_last) {
   for (BlockCursor block(*this, from); block.valid(); block.next()) {
     const Elements elements = block.elements();
-    if (from == SequenceEnd::kFirst
+    if (from == SequenceSide::kFirst
             ? std::any_of(elements.begin(), elements.end(), std::cref(is_last))
             : std::any_of(elements.rbegin(), elements.rend(), std::cref(is_last))) {
       return;
@@ -322,7 +322,7 @@ void List::set(uint64_t index, std::string_view element) {
 
 void List::insert(uint64_t index, std::string_view element) {
   if (index == count) {
-    return push(SequenceEnd::kLast, element);
+    return push(SequenceSide::kLast, element);
   }
   require_element_size(element);
   const BlockCursor block = seek(index);
@@ -332,12 +332,12 @@ void List::insert(uint64_t index, std::string_view element) {
   ++count;
 }
 
-uint64_t List::erase(SequenceEnd from, uint64_t max, std::string_view element) {
+uint64_t List::erase(SequenceSide from, uint64_t max, std::string_view element) {
   uint64_t erased = 0;
   for (BlockCursor block(*this, from); block.valid() && erased < max; block.next()) {
     Elements elements = block.elements();
     const size_t size = elements.size();
-    if (from == SequenceEnd::kLast) {
+    if (from == SequenceSide::kLast) {
       std::ranges::reverse(elements);
     }
     Elements kept;
@@ -349,7 +349,7 @@ uint64_t List::erase(SequenceEnd from, uint64_t max, std::string_view element) {
       }
     }
     if (kept.size() < size) {
-      if (from == SequenceEnd::kLast) {
+      if (from == SequenceSide::kLast) {
         std::ranges::reverse(kept);
       }
       replace(block, kept);
@@ -363,10 +363,10 @@ uint64_t List::erase(SequenceEnd from, uint64_t max, std::string_view element) {
 void List::replace(const BlockCursor& block, const Elements& elements) {
   // Copy the elements first, because they may point into the block that is about to be changed.
   const std::vector<std::string> copies(elements.begin(), elements.end());
-  if (const std::optional<SequenceEnd> end = block.end()) {
+  if (const std::optional<SequenceSide> end = block.end()) {
     block_at(*end) = {};
     for (size_t done = 0; done < copies.size(); ++done) {
-      append(*end, copies[end == SequenceEnd::kLast ? done : copies.size() - 1 - done]);
+      append(*end, copies[end == SequenceSide::kLast ? done : copies.size() - 1 - done]);
     }
     return;
   }

@@ -39,22 +39,22 @@ class List final : public Collection {
 
   List(Call& call, std::string_view key, OpenMode open = kAsItIs);
 
-  void push(SequenceEnd end, std::string_view element);
+  void push(SequenceSide end, std::string_view element);
   // Removes up to `max` elements from one end, and passes each to `visit` first.
-  void pop(SequenceEnd end, uint64_t max, const Visit& visit);
+  void pop(SequenceSide end, uint64_t max, const Visit& visit);
   // REQUIRES: index < count.
   void set(uint64_t index, std::string_view element);
   // Inserts the element at position `index`. REQUIRES: index <= count.
   void insert(uint64_t index, std::string_view element);
   // Removes up to `max` occurrences of `element`. `from` says at which end of the list the search
   // starts. Returns the number of removed elements.
-  uint64_t erase(SequenceEnd from, uint64_t max, std::string_view element);
+  uint64_t erase(SequenceSide from, uint64_t max, std::string_view element);
 
   // REQUIRES: the span is within the list.
   void for_each(ElementRange span, const Visit& visit);
   // Visits the elements from one end until `is_last` returns true. That callback must not change
   // the store.
-  void search(SequenceEnd from, const std::function<bool(std::string_view element)>& is_last);
+  void search(SequenceSide from, const std::function<bool(std::string_view element)>& is_last);
 
  private:
   class BlockCursor;
@@ -65,7 +65,7 @@ class List final : public Collection {
   };
 
   void encode_fields() override;
-  [[nodiscard]] EndBlock& block_at(SequenceEnd end) { return ends_[static_cast<size_t>(end)]; }
+  [[nodiscard]] EndBlock& block_at(SequenceSide end) { return ends_[static_cast<size_t>(end)]; }
   [[nodiscard]] uint64_t count_in_rows() const { return count - ends_[0].count - ends_[1].count; }
   // Returns a cursor at the block that contains element `index` of the list, and changes `index` to
   // the element's position within that block.
@@ -73,11 +73,11 @@ class List final : public Collection {
   // Decodes a block into its elements. The returned views are valid until `bytes` changes, or until
   // the next call.
   [[nodiscard]] Elements decode_block(std::string_view bytes, uint64_t elements);
-  void pop_from_head(EndBlock& block, SequenceEnd end, const Visit& visit);
+  void pop_from_head(EndBlock& block, SequenceSide end, const Visit& visit);
 
   // These helpers rearrange blocks but do not update `count`; their callers must do that.
-  void append(SequenceEnd end, std::string_view element);
-  void append_row(SequenceEnd end, const Elements& elements);
+  void append(SequenceSide end, std::string_view element);
+  void append_row(SequenceSide end, const Elements& elements);
   void write_row(Position position, const Elements& elements);
   void replace(const BlockCursor& block, const Elements& elements);
   [[nodiscard]] Position free_position_after(Position position);

@@ -11,15 +11,15 @@
 namespace quorate::redis::ordered {
 namespace {
 
-constexpr std::string_view push_name(SequenceEnd end) {
-  return end == SequenceEnd::kFirst ? "lpush" : "rpush";
+constexpr std::string_view push_name(SequenceSide end) {
+  return end == SequenceSide::kFirst ? "lpush" : "rpush";
 }
-constexpr std::string_view pop_name(SequenceEnd end) {
-  return end == SequenceEnd::kFirst ? "lpop" : "rpop";
+constexpr std::string_view pop_name(SequenceSide end) {
+  return end == SequenceSide::kFirst ? "lpop" : "rpop";
 }
-SequenceEnd side_at(const Call& call, size_t at) { return end_at(call, at, "left", "right"); }
-SequenceEnd end_by_sign(int64_t number) {
-  return number < 0 ? SequenceEnd::kLast : SequenceEnd::kFirst;
+SequenceSide side_at(const Call& call, size_t at) { return end_at(call, at, "left", "right"); }
+SequenceSide end_by_sign(int64_t number) {
+  return number < 0 ? SequenceSide::kLast : SequenceSide::kFirst;
 }
 uint64_t magnitude(int64_t number) {
   if (number < 0) {
@@ -30,14 +30,14 @@ uint64_t magnitude(int64_t number) {
 
 // ---- the ends -----------------------------------------------------------------------------------
 
-template <SequenceEnd kEnd, bool kCreates>
+template <SequenceSide kEnd, bool kCreates>
 void lpush(Call& call) {
   List list(call, call[1]);
   if (kCreates || list.found()) {
     for (const std::string_view element : call.arguments.subspan(2)) {
       list.push(kEnd, element);
     }
-    finish(call, list, Event::kList, push_name(kEnd));
+    finish(call, list, KeyspaceEventClass::kList, push_name(kEnd));
   }
   write_count(call, list.count);
 }
@@ -53,7 +53,7 @@ void pop_elements(Call& call, List& list, const PopArguments& pop) {
       unacked.emplace_back(element);
     }
   });
-  finish(call, list, Event::kList, pop_name(pop.end));
+  finish(call, list, KeyspaceEventClass::kList, pop_name(pop.end));
   if (!unacked.empty()) {
     std::vector<std::string_view> words = {push_name(pop.end), list.key()};
     words.insert(words.end(), unacked.rbegin(), unacked.rend());
@@ -61,7 +61,7 @@ void pop_elements(Call& call, List& list, const PopArguments& pop) {
   }
 }
 
-template <SequenceEnd kEnd>
+template <SequenceSide kEnd>
 void lpop(Call& call) {
   if (call.size() > 3) {
     Call::fail(wrong_arity(call.command.name));
@@ -93,14 +93,14 @@ void pop_any_list(Call& call, const PopArguments& pop) {
   }
 }
 
-template <SequenceEnd kEnd>
+template <SequenceSide kEnd>
 void blpop(Call& call) {
   pop_any_list(call, PopArguments::blocking(call, kEnd));
 }
 
 void lmpop(Call& call) { pop_any_list(call, PopArguments::multiple(call, "left", "right")); }
 
-void move_element(Call& call, SequenceEnd from, SequenceEnd to) {
+void move_element(Call& call, SequenceSide from, SequenceSide to) {
   const bool is_blocking = (call.command.flags & kBlocking) != 0;
   const int64_t timeout_millis = is_blocking ? timeout_in_seconds(call, call.size() - 1) : 0;
   List source(call, call[1]);
@@ -116,17 +116,17 @@ void move_element(Call& call, SequenceEnd from, SequenceEnd to) {
   std::string element;
   source.pop(from, 1, [&](std::string_view popped) { element = popped; });
   target.push(to, element);
-  finish(call, target, Event::kList, push_name(to));
+  finish(call, target, KeyspaceEventClass::kList, push_name(to));
   if (other.has_value()) {
-    finish(call, source, Event::kList, pop_name(from));
+    finish(call, source, KeyspaceEventClass::kList, pop_name(from));
   } else {
-    call.notify(Event::kList, pop_name(from), source.key());
+    call.notify(KeyspaceEventClass::kList, pop_name(from), source.key());
   }
   call.reply.bulk(element);
 }
 
 void lmove(Call& call) { move_element(call, side_at(call, 3), side_at(call, 4)); }
-void rpoplpush(Call& call) { move_element(call, SequenceEnd::kLast, SequenceEnd::kFirst); }
+void rpoplpush(Call& call) { move_element(call, SequenceSide::kLast, SequenceSide::kFirst); }
 
 // ---- by index -----------------------------------------------------------------------------------
 
@@ -148,7 +148,7 @@ void lset(Call& call) {
   const ElementRange span = span_of(call.integer(2), call.integer(2), list.count);
   Call::require(span.count > 0, "ERR index out of range");
   list.set(span.skip, call[3]);
-  finish(call, list, Event::kList, "lset");
+  finish(call, list, KeyspaceEventClass::kList, "lset");
   call.reply.ok();
 }
 
@@ -169,11 +169,11 @@ void ltrim(Call& call) {
   if (kept.count == 0) {
     list.count = 0;  // removes the key; its rows are freed in the background
   } else {
-    list.pop(SequenceEnd::kFirst, kept.skip, [](std::string_view) {});
-    list.pop(SequenceEnd::kLast, list.count - kept.count, [](std::string_view) {});
+    list.pop(SequenceSide::kFirst, kept.skip, [](std::string_view) {});
+    list.pop(SequenceSide::kLast, list.count - kept.count, [](std::string_view) {});
   }
   if (list.found()) {
-    finish(call, list, Event::kList, "ltrim");
+    finish(call, list, KeyspaceEventClass::kList, "ltrim");
   }
   call.reply.ok();
 }
@@ -181,10 +181,10 @@ void ltrim(Call& call) {
 // ---- by value -----------------------------------------------------------------------------------
 
 void linsert(Call& call) {
-  const SequenceEnd side = end_at(call, 2, "before", "after");
+  const SequenceSide side = end_at(call, 2, "before", "after");
   List list(call, call[1]);
   uint64_t index = 0;
-  list.search(SequenceEnd::kFirst, [&](std::string_view element) {
+  list.search(SequenceSide::kFirst, [&](std::string_view element) {
     const bool is_pivot = element == call[3];
     if (!is_pivot) {
       ++index;
@@ -194,8 +194,8 @@ void linsert(Call& call) {
   if (index == list.count) {
     return call.reply.integer(list.found() ? -1 : 0);
   }
-  list.insert(side == SequenceEnd::kFirst ? index : index + 1, call[4]);
-  finish(call, list, Event::kList, "linsert");
+  list.insert(side == SequenceSide::kFirst ? index : index + 1, call[4]);
+  finish(call, list, KeyspaceEventClass::kList, "linsert");
   write_count(call, list.count);
 }
 
@@ -205,7 +205,7 @@ void lrem(Call& call) {
   const uint64_t removed =
       list.erase(end_by_sign(max), max == 0 ? UINT64_MAX : magnitude(max), call[3]);
   if (removed > 0) {
-    finish(call, list, Event::kList, "lrem");
+    finish(call, list, KeyspaceEventClass::kList, "lrem");
   }
   write_count(call, removed);
 }
@@ -231,14 +231,14 @@ void lpos(Call& call) {
     }
   }
   List list(call, call[1]);
-  const SequenceEnd from = end_by_sign(rank);
-  const Reply::Savepoint mark = call.reply.mark();
+  const SequenceSide from = end_by_sign(rank);
+  const ReplyWriter::Savepoint mark = call.reply.mark();
   uint64_t matches = 0;
   uint64_t written = 0;
   uint64_t visits = 0;
   list.search(from, [&](std::string_view element) {
     if (element == call[2] && ++matches >= magnitude(rank)) {
-      write_count(call, from == SequenceEnd::kFirst ? visits : list.count - 1 - visits);
+      write_count(call, from == SequenceSide::kFirst ? visits : list.count - 1 - visits);
       if (++written == max.value_or(1)) {
         return true;
       }
@@ -252,34 +252,34 @@ void lpos(Call& call) {
   }
 }
 
-constexpr Keys kSourceAndTarget = {.first = 1,
-                                   .last = 2,
-                                   .step = 1,
-                                   .find = two_keys<kReadWrite, rights::kWrite>,
-                                   .uses_reserve = true};
+constexpr KeyPositions kSourceAndTarget = {.first = 1,
+                                           .last = 2,
+                                           .step = 1,
+                                           .find = two_keys<kReadWrite, rights::kWrite>,
+                                           .uses_reserve = true};
 constexpr uint32_t kWaits = kWrite | kBlocking;
 
 constexpr Command kListCommands[] = {
     {"lpush", -3, kStoreFast | kBlind, kOneKey, "list", "1.0.0", kLevel1,
      "Prepends elements to a list, and creates the list if needed.",
-     lpush<SequenceEnd::kFirst, true>},
+     lpush<SequenceSide::kFirst, true>},
     {"rpush", -3, kStoreFast | kBlind, kOneKey, "list", "1.0.0", kLevel1,
      "Appends elements to a list, and creates the list if needed.",
-     lpush<SequenceEnd::kLast, true>},
+     lpush<SequenceSide::kLast, true>},
     {"lpushx", -3, kStoreFast | kBlind, kOneKey, "list", "2.2.0", kLevel1,
-     "Prepends elements to a list, only if the list exists.", lpush<SequenceEnd::kFirst, false>},
+     "Prepends elements to a list, only if the list exists.", lpush<SequenceSide::kFirst, false>},
     {"rpushx", -3, kStoreFast | kBlind, kOneKey, "list", "2.2.0", kLevel1,
-     "Appends elements to a list, only if the list exists.", lpush<SequenceEnd::kLast, false>},
+     "Appends elements to a list, only if the list exists.", lpush<SequenceSide::kLast, false>},
     {"lpop", -2, kWrite | kFast, kOneKey, "list", "1.0.0", kLevel1,
-     "Removes and returns the first elements of a list.", lpop<SequenceEnd::kFirst>},
+     "Removes and returns the first elements of a list.", lpop<SequenceSide::kFirst>},
     {"rpop", -2, kWrite | kFast, kOneKey, "list", "1.0.0", kLevel1,
-     "Removes and returns the last elements of a list.", lpop<SequenceEnd::kLast>},
+     "Removes and returns the last elements of a list.", lpop<SequenceSide::kLast>},
     {"blpop", -3, kWaits, kKeysBeforeTimeout, "list", "2.0.0", kLevel1,
      "Pops the first element of the first non-empty list. Blocks if all are empty.",
-     blpop<SequenceEnd::kFirst>},
+     blpop<SequenceSide::kFirst>},
     {"brpop", -3, kWaits, kKeysBeforeTimeout, "list", "2.0.0", kLevel1,
      "Pops the last element of the first non-empty list. Blocks if all are empty.",
-     blpop<SequenceEnd::kLast>},
+     blpop<SequenceSide::kLast>},
     {"lmpop", -4, kWrite, kPoppedKeys, "list", "7.0.0", kLevel1,
      "Removes and returns elements from the first non-empty list.", lmpop},
     {"blmpop", -5, kWrite | kBlocking, kPoppedKeysAfterTimeout, "list", "7.0.0", kLevel1,

@@ -214,7 +214,7 @@ std::string after_giving_back(std::string_view pop) {
     answer.clear();
     EXPECT_TRUE(rig.leader.apply(body, {.at = rig.now, .index = Index(++index)}, &answer));
   }
-  return Harness::shown(std::get<kv::BatchResult>(kv::decode_answer(answer)).replies);
+  return Harness::shown(std::get<kv::RedisBatchResult>(kv::decode_answer(answer)).replies);
 }
 
 TEST(Ordered, undoing_a_blocking_pop_puts_elements_back_where_they_were) {

@@ -34,11 +34,11 @@ ElementRange span_of(int64_t start, int64_t stop, uint64_t size) {
   return ElementRange{static_cast<uint64_t>(start), static_cast<uint64_t>(stop - start + 1)};
 }
 
-void finish(Call& call, Collection& collection, Event event, std::string_view name) {
+void finish(Call& call, Collection& collection, KeyspaceEventClass event, std::string_view name) {
   const bool stays = collection.save();
   call.notify(event, name, collection.key());
   if (!stays) {
-    call.notify(Event::kGeneric, "del", collection.key());
+    call.notify(KeyspaceEventClass::kGeneric, "del", collection.key());
   }
 }
 
@@ -62,12 +62,12 @@ int64_t timeout_in_millis(const Call& call, size_t at) {
   return checked_timeout(call.integer(at, "ERR timeout is not an integer or out of range"));
 }
 
-SequenceEnd end_at(const Call& call, size_t at, std::string_view first, std::string_view last) {
+SequenceSide end_at(const Call& call, size_t at, std::string_view first, std::string_view last) {
   Call::require(call.is(at, first) || call.is(at, last), kSyntaxError);
-  return call.is(at, first) ? SequenceEnd::kFirst : SequenceEnd::kLast;
+  return call.is(at, first) ? SequenceSide::kFirst : SequenceSide::kLast;
 }
 
-PopArguments PopArguments::blocking(const Call& call, SequenceEnd end) {
+PopArguments PopArguments::blocking(const Call& call, SequenceSide end) {
   return {.keys = call.arguments.subspan(1, call.size() - 2),
           .end = end,
           .timeout_millis = timeout_in_seconds(call, call.size() - 1)};
@@ -78,7 +78,7 @@ PopArguments PopArguments::multiple(const Call& call, std::string_view first,
   const bool is_blocking = (call.command.flags & kBlocking) != 0;
   const size_t keys_at = is_blocking ? 3 : 2;
   const uint64_t keys = at_least(call, keys_at - 1, 1, "ERR numkeys should be greater than 0");
-  const SequenceEnd end = end_at(call, keys_at + keys, first, last);
+  const SequenceSide end = end_at(call, keys_at + keys, first, last);
   PopArguments pop{.keys = call.arguments.subspan(keys_at, keys), .end = end, .count = 1};
   if (const size_t at = keys_at + keys + 1; at < call.size()) {
     Call::require(call.is(at, "count"), kSyntaxError);

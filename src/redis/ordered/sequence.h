@@ -11,7 +11,7 @@
 
 namespace quorate::redis::ordered {
 
-enum class SequenceEnd : uint8_t { kFirst, kLast };
+enum class SequenceSide : uint8_t { kFirst, kLast };
 
 // A range of `count` elements that begins `skip` elements from one end.
 struct ElementRange {
@@ -22,26 +22,26 @@ struct ElementRange {
 // index counts from the end.
 [[nodiscard]] ElementRange span_of(int64_t start, int64_t stop, uint64_t size);
 
-[[nodiscard]] inline CollectionRows::Cursor at_end(const CollectionRows& rows, SequenceEnd end) {
-  if (end == SequenceEnd::kFirst) {
+[[nodiscard]] inline CollectionRows::Cursor at_end(const CollectionRows& rows, SequenceSide end) {
+  if (end == SequenceSide::kFirst) {
     return rows.first();
   }
   return rows.last();
 }
-inline void step(CollectionRows::Cursor& at, SequenceEnd from) {
-  from == SequenceEnd::kFirst ? at.next() : at.previous();
+inline void step(CollectionRows::Cursor& at, SequenceSide from) {
+  from == SequenceSide::kFirst ? at.next() : at.previous();
 }
 
 // Calls `visit` with a cursor at each row of `span`. `from` says whether the span is counted from
 // the first or the last row. `visit` may erase the current row.
-void walk(const CollectionRows& rows, SequenceEnd from, ElementRange span, const auto& visit) {
+void walk(const CollectionRows& rows, SequenceSide from, ElementRange span, const auto& visit) {
   if (span.count == 0) {
     return;
   }
   CollectionRows::Cursor at =
       span.skip == 0
           ? at_end(rows, from)
-          : rows.at_rank(from == SequenceEnd::kFirst ? span.skip : rows.size() - 1 - span.skip);
+          : rows.at_rank(from == SequenceSide::kFirst ? span.skip : rows.size() - 1 - span.skip);
   for (; at.valid(); step(at, from)) {
     visit(at);
     if (--span.count == 0) {
@@ -51,7 +51,7 @@ void walk(const CollectionRows& rows, SequenceEnd from, ElementRange span, const
 }
 
 // Saves a collection and sends the keyspace notification, followed by "del" if it became empty.
-void finish(Call& call, Collection& collection, Event event, std::string_view name);
+void finish(Call& call, Collection& collection, KeyspaceEventClass event, std::string_view name);
 
 // Parses an integer argument. Fails with `error` if it is malformed or less than `least`.
 [[nodiscard]] uint64_t at_least(const Call& call, size_t at, int64_t least, std::string_view error);
@@ -64,12 +64,12 @@ void finish(Call& call, Collection& collection, Event event, std::string_view na
 // that exists.
 struct PopArguments {
   Arguments keys;
-  SequenceEnd end;
+  SequenceSide end;
   std::optional<uint64_t> count = {};          // set if the reply is a list of elements
   std::optional<int64_t> timeout_millis = {};  // set for blocking commands
 
   // Parses the arguments "key [key ...] timeout", as in BLPOP.
-  [[nodiscard]] static PopArguments blocking(const Call& call, SequenceEnd end);
+  [[nodiscard]] static PopArguments blocking(const Call& call, SequenceSide end);
   // Parses the arguments "[timeout] numkeys key ... end [COUNT count]", as in LMPOP and BLMPOP.
   // `first` and `last` are the words for the two ends, such as "left" and "right".
   [[nodiscard]] static PopArguments multiple(const Call& call, std::string_view first,
@@ -78,25 +78,25 @@ struct PopArguments {
   // then also blocks the client, which receives that reply if the wait times out.
   [[nodiscard]] std::optional<std::string_view> choose_key(Call& call) const;
 };
-[[nodiscard]] SequenceEnd end_at(const Call& call, size_t at, std::string_view first,
-                                 std::string_view last);
+[[nodiscard]] SequenceSide end_at(const Call& call, size_t at, std::string_view first,
+                                  std::string_view last);
 
-// Finds the keys of a command such as LMPOP (see Keys::find). The argument at index kAt is the
-// number of keys, and the keys follow it.
+// Finds the keys of a command such as LMPOP (see KeyPositions::find). The argument at index kAt is
+// the number of keys, and the keys follow it.
 template <size_t kAt, uint8_t kRights>
 void counted_keys(Arguments arguments, KeyUses& uses) {
   add_counted_keys(arguments, kAt, kRights, uses);
 }
-// Finds the keys of a command (see Keys::find) whose first two arguments are keys.
+// Finds the keys of a command (see KeyPositions::find) whose first two arguments are keys.
 template <uint8_t kFirstRights, uint8_t kSecondRights>
 void two_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], kFirstRights});
   uses.push_back({arguments[2], kSecondRights});
 }
-inline constexpr Keys kKeysBeforeTimeout = {1, -2, 1};
-inline constexpr Keys kPoppedKeys = {.find = counted_keys<1, kReadWrite>};
-inline constexpr Keys kPoppedKeysAfterTimeout = {.find = counted_keys<2, kReadWrite>};
-inline constexpr Keys kTargetAndSource = {1, 2, 1, two_keys<rights::kWrite, rights::kRead>};
+inline constexpr KeyPositions kKeysBeforeTimeout = {1, -2, 1};
+inline constexpr KeyPositions kPoppedKeys = {.find = counted_keys<1, kReadWrite>};
+inline constexpr KeyPositions kPoppedKeysAfterTimeout = {.find = counted_keys<2, kReadWrite>};
+inline constexpr KeyPositions kTargetAndSource = {1, 2, 1, two_keys<rights::kWrite, rights::kRead>};
 
 inline void write_count(Call& call, uint64_t count) {
   call.reply.integer(static_cast<int64_t>(count));

@@ -5,9 +5,9 @@ namespace quorate::redis::ordered {
 
 void SortedSet::put(ScoredMember scored, std::optional<Score> old) {
   if (old.has_value()) {
-    Members::put(scored.member, scored.score.bytes(), old->bytes());
+    MemberCollection::put(scored.member, scored.score.bytes(), old->bytes());
   } else {
-    Members::put(scored.member, scored.score.bytes(), std::nullopt);
+    MemberCollection::put(scored.member, scored.score.bytes(), std::nullopt);
   }
 }
 
@@ -72,7 +72,7 @@ void ZaddOptions::run(Call& call, std::span<const ScoredMember> added) const {
     }
   }
   if (changes > 0) {
-    finish(call, set, Event::kSortedSet, increments ? "zincr" : "zadd");
+    finish(call, set, KeyspaceEventClass::kSortedSet, increments ? "zincr" : "zadd");
   }
   if (!increments) {
     return write_count(call, counts_changes ? changes : set.count - count_before);
@@ -84,7 +84,7 @@ void ZaddOptions::run(Call& call, std::span<const ScoredMember> added) const {
   }
 }
 
-void MemberList::write(ScoredMember scored) const {
+void MemberReplyWriter::write(ScoredMember scored) const {
   if (with_scores_ && reply_.protocol() != 2) {
     reply_.array(2);
   }
@@ -96,9 +96,9 @@ void MemberList::write(ScoredMember scored) const {
 
 void store_result(Call& call, SortedSet& result, std::string_view event) {
   if (result.count > 0) {
-    finish(call, result, Event::kSortedSet, event);
+    finish(call, result, KeyspaceEventClass::kSortedSet, event);
   } else if (call.remove(result.key())) {
-    call.notify(Event::kGeneric, "del", result.key());
+    call.notify(KeyspaceEventClass::kGeneric, "del", result.key());
   }
   write_count(call, result.count);
 }

@@ -8,7 +8,7 @@
 #include <string>
 #include <string_view>
 
-#include "redis/members.h"
+#include "redis/member_collection.h"
 #include "redis/number/score.h"
 #include "redis/ordered/sequence.h"
 
@@ -26,15 +26,15 @@ struct ScoredMember {
   }
 };
 
-class SortedSet : public Members {
+class SortedSet : public MemberCollection {
  public:
   SortedSet(Call& call, std::string_view key, OpenMode open = kAsItIs)
-      : Members(call, key, Type::kSortedSet, open) {}
+      : MemberCollection(call, key, Type::kSortedSet, open) {}
 
   // `old` must be the member's current score, or nullopt if the member is new.
   void put(ScoredMember scored, std::optional<Score> old = {});
   // REQUIRES: the member has this score.
-  void erase(ScoredMember scored) { Members::erase(scored.member, scored.score.bytes()); }
+  void erase(ScoredMember scored) { MemberCollection::erase(scored.member, scored.score.bytes()); }
   [[nodiscard]] std::optional<Score> score_of(std::string_view member) const;
 };
 
@@ -58,16 +58,16 @@ struct ZaddOptions {
 
 // Writes a list of members to the reply, optionally with their scores. In RESP3, a member and its
 // score form a nested pair.
-class MemberList {
+class MemberReplyWriter {
  public:
-  MemberList(Reply& reply, uint64_t count, bool with_scores)
+  MemberReplyWriter(ReplyWriter& reply, uint64_t count, bool with_scores)
       : reply_(reply), with_scores_(with_scores) {
     reply.array(with_scores && reply.protocol() == 2 ? 2 * count : count);
   }
   void write(ScoredMember scored) const;
 
  private:
-  Reply& reply_;
+  ReplyWriter& reply_;
   const bool with_scores_;
 };
 

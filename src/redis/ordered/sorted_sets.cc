@@ -11,7 +11,7 @@
 namespace quorate::redis::ordered {
 namespace {
 
-void walk_members(const SortedSet& set, SequenceEnd from, ElementRange span, const auto& visit) {
+void walk_members(const SortedSet& set, SequenceSide from, ElementRange span, const auto& visit) {
   walk(set.order, from, span,
        [&](const CollectionRows::Cursor& at) { visit(ScoredMember::of_row(at.name())); });
 }
@@ -60,7 +60,7 @@ void zrem(Call& call) {
     }
   }
   if (set.count != count_before) {
-    finish(call, set, Event::kSortedSet, "zrem");
+    finish(call, set, KeyspaceEventClass::kSortedSet, "zrem");
   }
   write_count(call, count_before - set.count);
 }
@@ -84,7 +84,7 @@ void zmscore(Call& call) {
   zscore(call);
 }
 
-template <SequenceEnd kFrom>
+template <SequenceSide kFrom>
 void zrank(Call& call) {
   if (call.size() > 4) {
     Call::fail(wrong_arity(call.command.name));
@@ -103,7 +103,7 @@ void zrank(Call& call) {
   if (with_score) {
     call.reply.array(2);
   }
-  write_count(call, kFrom == SequenceEnd::kFirst ? rank : set.count - 1 - rank);
+  write_count(call, kFrom == SequenceSide::kFirst ? rank : set.count - 1 - rank);
   if (with_score) {
     call.reply.number(score->text());
   }
@@ -116,7 +116,7 @@ enum class RangeKind : uint8_t { kRank, kScore, kName };
 // One bound of a range.
 class RangeBound {
  public:
-  RangeBound(const Call& call, size_t at, RangeKind by, SequenceEnd side);
+  RangeBound(const Call& call, size_t at, RangeKind by, SequenceSide side);
 
   // For a range by rank, index() returns the bound as the client gave it. For a range by score or
   // name, the bound splits the set in two, and rank_in() returns the number of members in the lower
@@ -131,10 +131,10 @@ class RangeBound {
   std::optional<std::string> cut_;
 };
 
-RangeBound::RangeBound(const Call& call, size_t at, RangeKind by, SequenceEnd side) {
+RangeBound::RangeBound(const Call& call, size_t at, RangeKind by, SequenceSide side) {
   const std::string_view text = call[at];
   const bool is_open = text.starts_with('(');
-  const bool cuts_above = is_open == (side == SequenceEnd::kFirst);
+  const bool cuts_above = is_open == (side == SequenceSide::kFirst);
   if (by == RangeKind::kRank) {
     index_ = call.integer(at);
   } else if (by == RangeKind::kScore) {
@@ -177,13 +177,14 @@ uint64_t RangeBound::rank_in(const SortedSet& set, RangeKind by) const {
 
 // A range given by two arguments. Iteration begins at the first, so for a reverse range, as in
 // ZREVRANGEBYSCORE, the upper bound comes first.
-class Range {
+class SortedSetRange {
  public:
-  Range(const Call& call, size_t at, RangeKind by, SequenceEnd from = SequenceEnd::kFirst)
+  SortedSetRange(const Call& call, size_t at, RangeKind by,
+                 SequenceSide from = SequenceSide::kFirst)
       : by_(by),
         from_(from),
-        low_(call, at + (is_swapped() ? 1 : 0), by, SequenceEnd::kFirst),
-        high_(call, at + (is_swapped() ? 0 : 1), by, SequenceEnd::kLast) {}
+        low_(call, at + (is_swapped() ? 1 : 0), by, SequenceSide::kFirst),
+        high_(call, at + (is_swapped() ? 0 : 1), by, SequenceSide::kLast) {}
 
   [[nodiscard]] ElementRange span_in(const SortedSet& set) const {
     if (by_ == RangeKind::kRank) {
@@ -191,16 +192,16 @@ class Range {
     }
     const uint64_t begin = low_.rank_in(set, by_);
     const uint64_t end = std::max(begin, high_.rank_in(set, by_));
-    return {from_ == SequenceEnd::kFirst ? begin : set.count - end, end - begin};
+    return {from_ == SequenceSide::kFirst ? begin : set.count - end, end - begin};
   }
 
  private:
   [[nodiscard]] bool is_swapped() const {
-    return from_ == SequenceEnd::kLast && by_ != RangeKind::kRank;
+    return from_ == SequenceSide::kLast && by_ != RangeKind::kRank;
   }
 
   RangeKind by_;
-  SequenceEnd from_;
+  SequenceSide from_;
   RangeBound low_;
   RangeBound high_;
 };
@@ -209,7 +210,7 @@ class Range {
 // `by` and `from`.
 struct RangeOptions {
   std::optional<RangeKind> by = {};
-  std::optional<SequenceEnd> from = {};
+  std::optional<SequenceSide> from = {};
   bool with_scores = false;
   int64_t offset = 0;
   int64_t limit = -1;
@@ -225,7 +226,7 @@ void RangeOptions::read(const Call& call, size_t at) {
       offset = call.integer(++at);
       limit = call.integer(++at);
     } else if (call.is(at, "rev") && !from.has_value()) {
-      from = SequenceEnd::kLast;
+      from = SequenceSide::kLast;
     } else {
       Call::require(!by.has_value() && (call.is(at, "bylex") || call.is(at, "byscore")),
                     kSyntaxError);
@@ -233,7 +234,7 @@ void RangeOptions::read(const Call& call, size_t at) {
     }
   }
   by = by.value_or(RangeKind::kRank);
-  from = from.value_or(SequenceEnd::kFirst);
+  from = from.value_or(SequenceSide::kFirst);
   Call::require(
       limit == -1 || by != RangeKind::kRank,
       "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
@@ -245,7 +246,7 @@ void select_range(Call& call, RangeOptions options) {
   const bool stores = call.command.may_change();
   const size_t key_at = stores ? 2 : 1;
   options.read(call, key_at + 3);
-  const Range range(call, key_at + 1, *options.by, *options.from);
+  const SortedSetRange range(call, key_at + 1, *options.by, *options.from);
   call.count_lookups(1);
   const SortedSet set(call, call[key_at]);
   ElementRange span = range.span_in(set);
@@ -260,35 +261,35 @@ void select_range(Call& call, RangeOptions options) {
     walk_members(set, *options.from, span, [&](ScoredMember scored) { result.put(scored); });
     return store_result(call, result, call.command.name);
   }
-  const MemberList list(call.reply, span.count, options.with_scores);
+  const MemberReplyWriter list(call.reply, span.count, options.with_scores);
   walk_members(set, *options.from, span, [&](ScoredMember scored) { list.write(scored); });
 }
 
 void zrange(Call& call) { select_range(call, {}); }
 
-template <RangeKind kBy, SequenceEnd kFrom>
+template <RangeKind kBy, SequenceSide kFrom>
 void zrangeby(Call& call) {
   select_range(call, {.by = kBy, .from = kFrom});
 }
 
 template <RangeKind kBy>
 void zcount(Call& call) {
-  const Range range(call, 2, kBy);
+  const SortedSetRange range(call, 2, kBy);
   write_count(call, range.span_in(SortedSet(call, call[1])).count);
 }
 
 template <RangeKind kBy>
 void zremrange(Call& call) {
-  const Range range(call, 2, kBy);
+  const SortedSetRange range(call, 2, kBy);
   SortedSet set(call, call[1]);
   const ElementRange span = range.span_in(set);
   if (span.count == set.count) {
     set.count = 0;  // removes the key; its rows are freed in the background
   } else {
-    walk_members(set, SequenceEnd::kFirst, span, [&](ScoredMember scored) { set.erase(scored); });
+    walk_members(set, SequenceSide::kFirst, span, [&](ScoredMember scored) { set.erase(scored); });
   }
   if (span.count > 0) {
-    finish(call, set, Event::kSortedSet, call.command.name);
+    finish(call, set, KeyspaceEventClass::kSortedSet, call.command.name);
   }
   write_count(call, span.count);
 }
@@ -310,7 +311,8 @@ void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pa
     }
     set.erase(scored);
   });
-  finish(call, set, Event::kSortedSet, pop.end == SequenceEnd::kFirst ? "zpopmin" : "zpopmax");
+  finish(call, set, KeyspaceEventClass::kSortedSet,
+         pop.end == SequenceSide::kFirst ? "zpopmin" : "zpopmax");
   if (!unacked.empty()) {
     std::vector<std::string_view> words = {"zadd", set.key(), "nx"};
     words.insert(words.end(), unacked.begin(), unacked.end());
@@ -318,7 +320,7 @@ void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pa
   }
 }
 
-template <SequenceEnd kEnd>
+template <SequenceSide kEnd>
 void zpop(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
   const uint64_t max = call.size() == 3 ? at_least(call, 2, 0, kNotPositive) : 1;
@@ -343,7 +345,7 @@ void pop_any_set(Call& call, const PopArguments& pop) {
   }
 }
 
-template <SequenceEnd kEnd>
+template <SequenceSide kEnd>
 void bzpop(Call& call) {
   pop_any_set(call, PopArguments::blocking(call, kEnd));
 }
@@ -368,7 +370,7 @@ void zrandmember(Call& call) {
     }
     return call.reply.bulk(ScoredMember::of_row(set.order.at_rank(ranks[0]).name()).member);
   }
-  const MemberList list(call.reply, ranks.size(), with_scores);
+  const MemberReplyWriter list(call.reply, ranks.size(), with_scores);
   for (const uint64_t rank : ranks) {
     list.write(ScoredMember::of_row(set.order.at_rank(rank).name()));
   }
@@ -387,9 +389,9 @@ void zscan(Call& call) {
   const ScanOptions options = scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");
-  const Reply::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint mark = call.reply.mark();
   size_t count = 0;
-  walk_members(set, SequenceEnd::kFirst, {0, set.count}, [&](ScoredMember scored) {
+  walk_members(set, SequenceSide::kFirst, {0, set.count}, [&](ScoredMember scored) {
     if (options.pattern.matches(scored.member)) {
       call.reply.field(scored.member, scored.score.text());
       count += 2;
@@ -403,8 +405,8 @@ void stored_combination_keys(Arguments arguments, KeyUses& uses) {
   add_counted_keys(arguments, 2, rights::kRead, uses);
 }
 
-constexpr Keys kCombined = {.find = counted_keys<1, rights::kRead>};
-constexpr Keys kTargetAndCombined = {1, 1, 1, stored_combination_keys};
+constexpr KeyPositions kCombined = {.find = counted_keys<1, rights::kRead>};
+constexpr KeyPositions kTargetAndCombined = {1, 1, 1, stored_combination_keys};
 constexpr uint32_t kWaitsFast = kWrite | kFast | kBlocking;
 constexpr std::string_view kSorted = "sorted-set";
 
@@ -430,29 +432,29 @@ constexpr Command kSortedSetCommands[] = {
      "Returns the scores of several members of a sorted set.", zmscore},
     {"zrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel1,
      "Returns the rank of a member in a sorted set, by ascending score.",
-     zrank<SequenceEnd::kFirst>},
+     zrank<SequenceSide::kFirst>},
     {"zrevrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel1,
      "Returns the rank of a member in a sorted set, by descending score.",
-     zrank<SequenceEnd::kLast>},
+     zrank<SequenceSide::kLast>},
     {"zrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0", kLevel1,
      "Returns the members of a sorted set in a rank, score or lexicographical range.", zrange},
     {"zrangestore", -5, kStore | kBlind, kTargetAndSource, kSorted, "6.2.0", kLevel1,
      "Like ZRANGE, but stores the result in a key.", zrange},
     {"zrevrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0", kLevel1,
      "Returns the members in a range of ranks, highest score first.",
-     zrangeby<RangeKind::kRank, SequenceEnd::kLast>},
+     zrangeby<RangeKind::kRank, SequenceSide::kLast>},
     {"zrangebyscore", -4, kReadOnly, kOneKey, kSorted, "1.0.5", kLevel1,
      "Returns the members in a range of scores, lowest score first.",
-     zrangeby<RangeKind::kScore, SequenceEnd::kFirst>},
+     zrangeby<RangeKind::kScore, SequenceSide::kFirst>},
     {"zrevrangebyscore", -4, kReadOnly, kOneKey, kSorted, "2.2.0", kLevel1,
      "Returns the members in a range of scores, highest score first.",
-     zrangeby<RangeKind::kScore, SequenceEnd::kLast>},
+     zrangeby<RangeKind::kScore, SequenceSide::kLast>},
     {"zrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9", kLevel1,
      "Returns the members in a lexicographical range.",
-     zrangeby<RangeKind::kName, SequenceEnd::kFirst>},
+     zrangeby<RangeKind::kName, SequenceSide::kFirst>},
     {"zrevrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9", kLevel1,
      "Returns the members in a lexicographical range, in reverse order.",
-     zrangeby<RangeKind::kName, SequenceEnd::kLast>},
+     zrangeby<RangeKind::kName, SequenceSide::kLast>},
     {"zcount", 4, kReadFast, kOneKey, kSorted, "2.0.0", kLevel1,
      "Counts the members in a range of scores.", zcount<RangeKind::kScore>},
     {"zlexcount", 4, kReadFast, kOneKey, kSorted, "2.8.9", kLevel1,
@@ -464,15 +466,15 @@ constexpr Command kSortedSetCommands[] = {
     {"zremrangebylex", 4, kWrite | kBlind, kOneKey, kSorted, "2.8.9", kLevel1,
      "Removes the members in a lexicographical range.", zremrange<RangeKind::kName>},
     {"zpopmin", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", kLevel1,
-     "Removes and returns the members with the lowest scores.", zpop<SequenceEnd::kFirst>},
+     "Removes and returns the members with the lowest scores.", zpop<SequenceSide::kFirst>},
     {"zpopmax", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", kLevel1,
-     "Removes and returns the members with the highest scores.", zpop<SequenceEnd::kLast>},
+     "Removes and returns the members with the highest scores.", zpop<SequenceSide::kLast>},
     {"bzpopmin", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0", kLevel1,
      "Pops the lowest-scoring member of the first non-empty sorted set. Blocks if all are empty.",
-     bzpop<SequenceEnd::kFirst>},
+     bzpop<SequenceSide::kFirst>},
     {"bzpopmax", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0", kLevel1,
      "Pops the highest-scoring member of the first non-empty sorted set. Blocks if all are empty.",
-     bzpop<SequenceEnd::kLast>},
+     bzpop<SequenceSide::kLast>},
     {"zmpop", -4, kWrite, kPoppedKeys, kSorted, "7.0.0", kLevel1,
      "Pops the lowest- or highest-scoring members of the first non-empty sorted set.", zmpop},
     {"bzmpop", -5, kWrite | kBlocking, kPoppedKeysAfterTimeout, kSorted, "7.0.0", kLevel1,

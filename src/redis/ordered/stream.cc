@@ -29,8 +29,8 @@ constexpr size_t kStreamBlockBytesMax = 512;
 
 // Decodes one entry of a block. An entry is stored relative to `first`, the first entry of its
 // block; pass null to decode that first entry itself.
-Entry read_entry(Reader& reader, const Entry* first) {
-  Entry entry{read_id(reader), reader.bytes(), reader.bytes()};
+StreamEntry read_entry(Reader& reader, const StreamEntry* first) {
+  StreamEntry entry{read_id(reader), reader.bytes(), reader.bytes()};
   if (first != nullptr) {
     entry.id.millis += first->id.millis;
     if (entry.names.empty()) {
@@ -40,7 +40,7 @@ Entry read_entry(Reader& reader, const Entry* first) {
   return entry;
 }
 
-void append_entry(const Entry& entry, const Entry* first, std::string& out) {
+void append_entry(const StreamEntry& entry, const StreamEntry* first, std::string& out) {
   Writer writer(out);
   write_id({entry.id.millis - (first == nullptr ? 0 : first->id.millis), entry.id.sequence},
            writer);
@@ -113,13 +113,13 @@ EntryId id_or_bound_of(std::string_view text, uint64_t sequence) {
   return id_of(text, sequence);
 }
 
-EntryId bound_of(std::string_view text, SequenceEnd side) {
-  const uint64_t sequence = side == SequenceEnd::kFirst ? 0 : UINT64_MAX;
+EntryId bound_of(std::string_view text, SequenceSide side) {
+  const uint64_t sequence = side == SequenceSide::kFirst ? 0 : UINT64_MAX;
   if (!text.starts_with('(')) {
     return id_or_bound_of(text, sequence);
   }
   const EntryId id = id_of(text.substr(1), sequence);
-  if (side == SequenceEnd::kFirst) {
+  if (side == SequenceSide::kFirst) {
     Call::require(id != kLargestId, "ERR invalid start ID for the interval");
     return id.next();
   }
@@ -146,11 +146,11 @@ void Stream::add(EntryId id, Arguments words) {
     call().maybe_yield_for(words[at].size());
     Writer(encoded[at % 2]).bytes(words[at]);
   }
-  const Entry entry{id, encoded[0], encoded[1]};
+  const StreamEntry entry{id, encoded[0], encoded[1]};
   std::string bytes;
   if (!last_block_.empty()) {
     Reader reader(last_block_);
-    const Entry first = read_entry(reader, nullptr);
+    const StreamEntry first = read_entry(reader, nullptr);
     append_entry(entry, &first, bytes);
     if (last_block_.size() + bytes.size() > kStreamBlockBytesMax) {
       blocks_.put(decode(last_block_).back().id.row(), last_block_);
@@ -171,8 +171,8 @@ void Stream::add(EntryId id, Arguments words) {
   ++count;
 }
 
-std::vector<Entry> Stream::decode(std::string_view block) const {
-  std::vector<Entry> entries;
+std::vector<StreamEntry> Stream::decode(std::string_view block) const {
+  std::vector<StreamEntry> entries;
   for (Reader reader(block); reader.left() > 0;) {
     entries.push_back(read_entry(reader, entries.empty() ? nullptr : &entries.front()));
   }
@@ -180,9 +180,9 @@ std::vector<Entry> Stream::decode(std::string_view block) const {
   return entries;
 }
 
-void Stream::replace(const CollectionRows::Cursor& row, std::span<const Entry> entries) {
+void Stream::replace(const CollectionRows::Cursor& row, std::span<const StreamEntry> entries) {
   std::string block;
-  for (const Entry& entry : entries) {
+  for (const StreamEntry& entry : entries) {
     append_entry(entry, block.empty() ? nullptr : &entries.front(), block);
   }
   call().maybe_yield(entries.size() + block.size() / 256);
@@ -204,8 +204,8 @@ void Stream::replace(const CollectionRows::Cursor& row, std::span<const Entry> e
 
 bool Stream::erase(EntryId id) {
   const CollectionRows::Cursor row = blocks_.at_or_after(id.row());
-  std::vector<Entry> entries = decode(row.valid() ? row.value() : last_block_);
-  if (std::erase_if(entries, [id](const Entry& entry) { return entry.id == id; }) == 0) {
+  std::vector<StreamEntry> entries = decode(row.valid() ? row.value() : last_block_);
+  if (std::erase_if(entries, [id](const StreamEntry& entry) { return entry.id == id; }) == 0) {
     return false;
   }
   replace(row, entries);
@@ -217,7 +217,7 @@ uint64_t Stream::trim(uint64_t max, std::optional<EntryId> kept) {
   uint64_t removed = 0;
   for (bool was_emptied = true; was_emptied && removed < max && count > 0;) {
     const CollectionRows::Cursor row = blocks_.first();
-    const std::vector<Entry> entries = decode(row.valid() ? row.value() : last_block_);
+    const std::vector<StreamEntry> entries = decode(row.valid() ? row.value() : last_block_);
     size_t old = 0;
     while (old < entries.size() && removed + old < max &&
            (!kept.has_value() || entries[old].id < *kept)) {
@@ -247,11 +247,11 @@ void Stream::save_changes() {
   }
 }
 
-EntryId Stream::id_at(SequenceEnd end) const {
+EntryId Stream::id_at(SequenceSide end) const {
   if (count == 0) {
     return kLeastId;
   }
-  if (end == SequenceEnd::kLast) {
+  if (end == SequenceSide::kLast) {
     if (last_block_.empty()) {
       return EntryId::of_row(blocks_.last().name());
     }
@@ -264,31 +264,31 @@ EntryId Stream::id_at(SequenceEnd end) const {
 
 bool Stream::has_holes_from(EntryId id) const {
   return count > 0 && max_deleted_id != kLeastId && id <= max_deleted_id &&
-         id_at(SequenceEnd::kFirst) <= max_deleted_id;
+         id_at(SequenceSide::kFirst) <= max_deleted_id;
 }
 
 uint64_t Stream::added_until(EntryId id) const {
   if (added == 0 || id == last_id || (count == 0 && id < last_id)) {
     return added;
   }
-  const EntryId first = id_at(SequenceEnd::kFirst);
+  const EntryId first = id_at(SequenceSide::kFirst);
   if (id > last_id || id > first || max_deleted_id >= first) {
     return kUnknown;
   }
   return added - count + (id == first ? 1 : 0);
 }
 
-void Stream::for_each(EntryId first, EntryId last, SequenceEnd from,
-                      const std::function<bool(const Entry&)>& visit) const {
-  const bool ascends = from == SequenceEnd::kFirst;
+void Stream::for_each(EntryId first, EntryId last, SequenceSide from,
+                      const std::function<bool(const StreamEntry&)>& visit) const {
+  const bool ascends = from == SequenceSide::kFirst;
   // Returns false if the iteration is over: the range ends in this block, or `visit` returned
   // false. `block` is a copy, because `visit` may change the table.
   const auto visit_block = [&](const std::string& block) {
-    std::vector<Entry> entries = decode(block);
+    std::vector<StreamEntry> entries = decode(block);
     if (!ascends) {
       std::ranges::reverse(entries);
     }
-    return std::ranges::all_of(entries, [&](const Entry& entry) {
+    return std::ranges::all_of(entries, [&](const StreamEntry& entry) {
       const bool is_wanted = first <= entry.id && entry.id <= last;
       return (!is_wanted || visit(entry)) && (ascends ? entry.id < last : entry.id > first);
     });
@@ -312,12 +312,12 @@ void Stream::for_each(EntryId first, EntryId last, SequenceEnd from,
 
 bool Stream::has(EntryId id) const {
   const CollectionRows::Cursor row = blocks_.at_or_after(id.row());
-  const std::vector<Entry> entries = decode(row.valid() ? row.value() : last_block_);
-  return std::ranges::find(entries, id, &Entry::id) != entries.end();
+  const std::vector<StreamEntry> entries = decode(row.valid() ? row.value() : last_block_);
+  return std::ranges::find(entries, id, &StreamEntry::id) != entries.end();
 }
 
-void Stream::write_entry(const Entry& entry) const {
-  Reply& reply = call().reply;
+void Stream::write_entry(const StreamEntry& entry) const {
+  ReplyWriter& reply = call().reply;
   reply.array(2);
   reply.bulk(entry.id.text());
   uint64_t pairs = 0;
@@ -337,17 +337,17 @@ void Stream::write_entry(const Entry& entry) const {
 
 bool Stream::write_entry(EntryId id) const {
   bool is_found = false;
-  for_each(id, id, SequenceEnd::kFirst, [&](const Entry& entry) {
+  for_each(id, id, SequenceSide::kFirst, [&](const StreamEntry& entry) {
     write_entry(entry);
     return is_found = true;
   });
   return is_found;
 }
 
-void Stream::write_entries(EntryId first, EntryId last, uint64_t max, SequenceEnd from) const {
-  const Reply::Savepoint mark = call().reply.mark();
+void Stream::write_entries(EntryId first, EntryId last, uint64_t max, SequenceSide from) const {
+  const ReplyWriter::Savepoint mark = call().reply.mark();
   uint64_t written = 0;
-  for_each(first, last, from, [&](const Entry& entry) {
+  for_each(first, last, from, [&](const StreamEntry& entry) {
     write_entry(entry);
     return ++written != max;
   });
@@ -404,7 +404,7 @@ void ConsumerGroup::see(std::string_view consumer, bool is_active) const {
   writer.varint(static_cast<uint64_t>(now));
   writer.varint(static_cast<uint64_t>((is_active ? now : times_of(consumer).active_millis) + 1));
   if (consumers.put(consumer, value)) {
-    stream_.call().notify(Event::kStream, "xgroup-createconsumer", stream_.key());
+    stream_.call().notify(KeyspaceEventClass::kStream, "xgroup-createconsumer", stream_.key());
   }
 }
 
@@ -467,7 +467,7 @@ void ConsumerGroup::advance(EntryId id, bool is_first) {
   // Incrementing the group's entries-read counter is only correct if this step skips no deleted
   // entry; otherwise the counter must be recomputed.
   const auto may_skip_entries = [&] {
-    return (is_first && last_id < stream_.id_at(SequenceEnd::kFirst)) ||
+    return (is_first && last_id < stream_.id_at(SequenceSide::kFirst)) ||
            stream_.has_holes_from(last_id);
   };
   if (read != Stream::kUnknown && !may_skip_entries()) {
@@ -494,7 +494,7 @@ CollectionRows ConsumerGroup::pending_of(std::string_view consumer) const {
 
 std::optional<uint64_t> ConsumerGroup::lag() const {
   if (stream_.count == 0 ||
-      std::max(last_id, stream_.max_deleted_id) < stream_.id_at(SequenceEnd::kFirst)) {
+      std::max(last_id, stream_.max_deleted_id) < stream_.id_at(SequenceSide::kFirst)) {
     return stream_.count;
   }
   const bool is_counted =

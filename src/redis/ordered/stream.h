@@ -61,11 +61,11 @@ inline constexpr EntryId kLargestId = {UINT64_MAX, UINT64_MAX};
 // Like id_of(), but also accepts "-" and "+" for the smallest and the largest id.
 [[nodiscard]] EntryId id_or_bound_of(std::string_view text, uint64_t sequence = 0);
 // Parses the first or last id of a range. A "(" before the id makes the bound exclusive.
-[[nodiscard]] EntryId bound_of(std::string_view text, SequenceEnd side);
+[[nodiscard]] EntryId bound_of(std::string_view text, SequenceSide side);
 
 // An entry of a stream. `names` and `values` are sequences of length-prefixed strings, and point
 // into the block from which the entry was decoded.
-struct Entry {
+struct StreamEntry {
   EntryId id;
   std::string_view names;
   std::string_view values;
@@ -91,7 +91,7 @@ class Stream : public Collection {
   void save_changes();
 
   // Returns the id of the first or last entry, or kLeastId if the stream is empty.
-  [[nodiscard]] EntryId id_at(SequenceEnd end) const;
+  [[nodiscard]] EntryId id_at(SequenceSide end) const;
   // True if the stream has a gap at or after `id`. A gap is an entry that was deleted with XDEL and
   // is newer than the stream's first entry. A gap makes a consumer group's entries-read counter
   // unreliable.
@@ -101,20 +101,20 @@ class Stream : public Collection {
   [[nodiscard]] uint64_t added_until(EntryId id) const;
 
   // Visits the entries with ids from `first` to `last`, until `visit` returns false. The order is
-  // descending if `from` is SequenceEnd::kLast. `visit` may change consumer groups, but not the
+  // descending if `from` is SequenceSide::kLast. `visit` may change consumer groups, but not the
   // entries.
-  void for_each(EntryId first, EntryId last, SequenceEnd from,
-                const std::function<bool(const Entry&)>& visit) const;
+  void for_each(EntryId first, EntryId last, SequenceSide from,
+                const std::function<bool(const StreamEntry&)>& visit) const;
   [[nodiscard]] bool has(EntryId id) const;
 
-  void write_entry(const Entry& entry) const;
+  void write_entry(const StreamEntry& entry) const;
   // Writes the entry with this id to the reply. Returns false, and writes nothing, if it is
   // missing.
   bool write_entry(EntryId id) const;
   // Writes up to `max` entries with ids from `first` to `last` to the reply, as an array.
   // REQUIRES: `max` > 0 if the range has any entries.
   void write_entries(EntryId first, EntryId last, uint64_t max,
-                     SequenceEnd from = SequenceEnd::kFirst) const;
+                     SequenceSide from = SequenceSide::kFirst) const;
 
   const CollectionRows groups = rows("g");
   EntryId last_id;
@@ -123,11 +123,11 @@ class Stream : public Collection {
 
  private:
   friend class ConsumerGroup;
-  [[nodiscard]] std::vector<Entry> decode(std::string_view block) const;
+  [[nodiscard]] std::vector<StreamEntry> decode(std::string_view block) const;
   // Entries are stored in blocks, each in its own table record (row). This replaces the contents of
   // the block at `row` with `entries`. An invalid cursor stands for the newest block (last_block_),
   // which is stored in the key's own value.
-  void replace(const CollectionRows::Cursor& row, std::span<const Entry> entries);
+  void replace(const CollectionRows::Cursor& row, std::span<const StreamEntry> entries);
 
   const CollectionRows blocks_ = rows("e");
   std::string last_block_;

@@ -12,7 +12,7 @@ namespace {
 
 void finish_stream(Call& call, Stream& stream, std::string_view event) {
   stream.save_changes();
-  call.notify(Event::kStream, event, stream.key());
+  call.notify(KeyspaceEventClass::kStream, event, stream.key());
 }
 
 // ---- entries ------------------------------------------------------------------------------------
@@ -120,7 +120,7 @@ void xadd(Call& call) {
   const uint64_t trimmed = trim.run(stream);
   finish_stream(call, stream, "xadd");
   if (trimmed > 0) {
-    call.notify(Event::kStream, "xtrim", stream.key());
+    call.notify(KeyspaceEventClass::kStream, "xtrim", stream.key());
   }
   call.reply.bulk(id.text());
 }
@@ -173,7 +173,7 @@ void xsetid(Call& call) {
   Call::require(stream.found(), kNoSuchKey);
   Call::require(id >= stream.max_deleted_id,
                 "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
-  Call::require(id >= stream.id_at(SequenceEnd::kLast),
+  Call::require(id >= stream.id_at(SequenceSide::kLast),
                 "ERR The ID specified in XSETID is smaller than the target stream top item");
   Call::require(
       added.value_or(stream.count) >= stream.count,
@@ -189,10 +189,10 @@ void xsetid(Call& call) {
 
 void xlen(Call& call) { write_count(call, Stream(call, call[1]).count); }
 
-template <SequenceEnd kFrom>
+template <SequenceSide kFrom>
 void xrange(Call& call) {
-  const EntryId first = bound_of(call[kFrom == SequenceEnd::kFirst ? 2 : 3], SequenceEnd::kFirst);
-  const EntryId last = bound_of(call[kFrom == SequenceEnd::kFirst ? 3 : 2], SequenceEnd::kLast);
+  const EntryId first = bound_of(call[kFrom == SequenceSide::kFirst ? 2 : 3], SequenceSide::kFirst);
+  const EntryId last = bound_of(call[kFrom == SequenceSide::kFirst ? 3 : 2], SequenceSide::kLast);
   int64_t max = INT64_MAX;
   for (size_t at = 4; at < call.size(); at += 2) {
     Call::require(call.is(at, "count"), kSyntaxError);
@@ -223,10 +223,10 @@ void require_group(const Call& call, const ConsumerGroup& group) {
 
 // Opens the stream and the consumer group that are named in the arguments of a subcommand such as
 // XGROUP SETID.
-struct NamedGroup {
+struct ConsumerGroupLookup {
   enum MustExist : uint8_t { kNothing, kStream, kGroup };
 
-  NamedGroup(Call& call, MustExist needs) : stream(call, call[2]), group(stream, call[3]) {
+  ConsumerGroupLookup(Call& call, MustExist needs) : stream(call, call[2]), group(stream, call[3]) {
     Call::require(needs == kNothing || stream.found(),
                   "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you "
                   "may want to use the MKSTREAM option to create an empty stream automatically.");
@@ -242,18 +242,19 @@ struct NamedGroup {
 // XGROUP CREATE and XGROUP SETID.
 template <bool kCreates>
 void xgroup_place(Call& call) {
-  NamedGroup::MustExist needs = kCreates ? NamedGroup::kStream : NamedGroup::kGroup;
+  ConsumerGroupLookup::MustExist needs =
+      kCreates ? ConsumerGroupLookup::kStream : ConsumerGroupLookup::kGroup;
   int64_t read = -1;
   for (size_t at = 5; at < call.size(); ++at) {
     if (kCreates && call.is(at, "mkstream")) {
-      needs = NamedGroup::kNothing;
+      needs = ConsumerGroupLookup::kNothing;
     } else {
       require_syntax(call, call.is(at, "entriesread") && at + 1 < call.size());
       read = call.integer(++at);
       Call::require(read >= -1, "ERR value for ENTRIESREAD must be positive or -1");
     }
   }
-  auto [stream, group] = NamedGroup(call, needs);
+  auto [stream, group] = ConsumerGroupLookup(call, needs);
   require_syntax(call, call.size() <= 8);
   if (call[4] == "$") {
     group.last_id = stream.last_id;
@@ -270,7 +271,7 @@ void xgroup_place(Call& call) {
 }
 
 void xgroup_destroy(Call& call) {
-  auto [stream, group] = NamedGroup(call, NamedGroup::kStream);
+  auto [stream, group] = ConsumerGroupLookup(call, ConsumerGroupLookup::kStream);
   if (group.found()) {
     group.destroy();
     finish_stream(call, stream, "xgroup-destroy");
@@ -279,7 +280,7 @@ void xgroup_destroy(Call& call) {
 }
 
 void xgroup_createconsumer(Call& call) {
-  auto [stream, group] = NamedGroup(call, NamedGroup::kGroup);
+  auto [stream, group] = ConsumerGroupLookup(call, ConsumerGroupLookup::kGroup);
   const bool is_new = !group.consumers.find(call[4]).has_value();
   if (is_new) {
     group.see(call[4], false);
@@ -289,7 +290,7 @@ void xgroup_createconsumer(Call& call) {
 }
 
 void xgroup_delconsumer(Call& call) {
-  auto [stream, group] = NamedGroup(call, NamedGroup::kGroup);
+  auto [stream, group] = ConsumerGroupLookup(call, ConsumerGroupLookup::kGroup);
   if (!group.consumers.find(call[4]).has_value()) {
     return call.reply.integer(0);
   }
@@ -303,7 +304,7 @@ void xgroup_delconsumer(Call& call) {
 void write_rows(Call& call, const CollectionRows& rows, uint64_t max, const auto& write) {
   const uint64_t count = std::min(rows.size(), max);
   call.reply.array(count);
-  walk(rows, SequenceEnd::kFirst, {0, count}, write);
+  walk(rows, SequenceSide::kFirst, {0, count}, write);
 }
 
 void write_progress(Call& call, const ConsumerGroup& group) {
@@ -376,7 +377,7 @@ void xinfo_stream(Call& call) {
   const int64_t count = has_count ? call.integer(5) : kUsualCount;
   const uint64_t max =
       count == 0 ? UINT64_MAX : static_cast<uint64_t>(count < 0 ? kUsualCount : count);
-  Reply& reply = call.reply;
+  ReplyWriter& reply = call.reply;
   reply.map(is_full ? 9 : 10);
   reply.field("length", stream.count);
   // We have no radix tree, but clients expect these fields. Redis stores 100 entries per tree key.
@@ -385,7 +386,7 @@ void xinfo_stream(Call& call) {
   reply.field("last-generated-id", stream.last_id.text());
   reply.field("max-deleted-entry-id", stream.max_deleted_id.text());
   reply.field("entries-added", stream.added);
-  reply.field("recorded-first-entry-id", stream.id_at(SequenceEnd::kFirst).text());
+  reply.field("recorded-first-entry-id", stream.id_at(SequenceSide::kFirst).text());
   if (is_full) {
     reply.bulk("entries");
     stream.write_entries(kLeastId, kLargestId, max);
@@ -395,8 +396,8 @@ void xinfo_stream(Call& call) {
     });
   }
   reply.field("groups", stream.groups.size());
-  for (const SequenceEnd end : {SequenceEnd::kFirst, SequenceEnd::kLast}) {
-    reply.bulk(end == SequenceEnd::kFirst ? "first-entry" : "last-entry");
+  for (const SequenceSide end : {SequenceSide::kFirst, SequenceSide::kLast}) {
+    reply.bulk(end == SequenceSide::kFirst ? "first-entry" : "last-entry");
     if (!stream.write_entry(stream.id_at(end))) {
       reply.null();
     }
@@ -438,8 +439,8 @@ void stream_help(Call& call) {
   help(call, upper_case(call[0]), find_command(call[0])->subcommands);
 }
 
-constexpr Keys kKeyOfSubcommand = {2, 2, 1};
-constexpr Keys kReadStreams = {.find = xread_keys};
+constexpr KeyPositions kKeyOfSubcommand = {2, 2, 1};
+constexpr KeyPositions kReadStreams = {.find = xread_keys};
 
 constexpr Command kXgroupCommands[] = {
     {"create", -5, kStore | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
@@ -479,9 +480,9 @@ constexpr Command kStreamCommands[] = {
     {"xlen", 2, kReadFast, kOneKey, "stream", "5.0.0", kLevel1,
      "Returns the number of entries in a stream.", xlen},
     {"xrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel1,
-     "Returns the stream entries in a range of IDs.", xrange<SequenceEnd::kFirst>},
+     "Returns the stream entries in a range of IDs.", xrange<SequenceSide::kFirst>},
     {"xrevrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel1,
-     "Returns the stream entries in a range of IDs, newest first.", xrange<SequenceEnd::kLast>},
+     "Returns the stream entries in a range of IDs, newest first.", xrange<SequenceSide::kLast>},
     {"xread", -4, kReadOnly | kBlocking, kReadStreams, "stream", "5.0.0", kLevel1,
      "Returns the stream entries after the given IDs. Can block until there are any.", xread},
     {"xreadgroup", -7, kWrite | kBlocking, kReadStreams.using_reserve(), "stream", "5.0.0", kLevel1,

@@ -43,13 +43,13 @@ void setbit(Call& call) {
   const uint64_t offset = bit_offset(call[2]);
   Call::require(call[3] == "0" || call[3] == "1", "ERR bit is not an integer or out of range");
   const bool bit = call[3] == "1";
-  const Key key = call.find_string(call[1]);
+  const KeyEntry key = call.find_string(call[1]);
   call.reply.integer(bit_at(key.value, offset));
   if (offset / 8 >= key.value.size() || bit_at(key.value, offset) != bit) {
     std::string value = grown(call, key.value, offset / 8 + 1);
     put_bit(value, offset, bit);
     call.put_string(call[1], value, key.expires);
-    call.notify(Event::kString, "setbit", call[1]);
+    call.notify(KeyspaceEventClass::kString, "setbit", call[1]);
   }
 }
 
@@ -105,7 +105,7 @@ void bitcount(Call& call) {
   const int64_t first = has_range ? call.integer(2) : 0;
   const int64_t last = has_range ? call.integer(3) : -1;
   const uint64_t unit = unit_at(call, 4);
-  const Key key = call.find_string(call[1]);
+  const KeyEntry key = call.find_string(call[1]);
   IndexRange span =
       first < 0 && first > last ? IndexRange() : bit_span(first, last, unit, key.value);
   int64_t count = 0;
@@ -132,7 +132,7 @@ void bitpos(Call& call) {
   const int64_t first = call.size() > 3 ? call.integer(3) : 0;
   const uint64_t unit = unit_at(call, 5);
   const int64_t last = has_last ? call.integer(4) : -1;
-  const Key key = call.find_string(call[1]);
+  const KeyEntry key = call.find_string(call[1]);
   if (!key.found) {
     return call.reply.integer(-wanted);
   }
@@ -183,7 +183,7 @@ void bitop(Call& call) {
     delete_key(call, call[2]);
   } else {
     call.put_string(call[2], result, Stamp::never());
-    call.notify(Event::kString, "set", call[2]);
+    call.notify(KeyspaceEventClass::kString, "set", call[2]);
   }
   call.reply.integer(std::ssize(result));
 }
@@ -293,7 +293,7 @@ void bitfield(Call& call) {
   Call::require(written_bytes == 0 || call.command.may_change(),
                 "ERR BITFIELD_RO only supports the GET subcommand");
   call.count_lookups(written_bytes == 0 ? 1 : 0);
-  const Key key = call.find_string(call[1]);
+  const KeyEntry key = call.find_string(call[1]);
   const bool grows = written_bytes > key.value.size();
   std::string value;
   if (written_bytes > 0) {
@@ -317,7 +317,7 @@ void bitfield(Call& call) {
     call.put_string(call[1], value, key.expires);
   }
   if (has_changed) {
-    call.notify(Event::kString, "setbit", call[1]);
+    call.notify(KeyspaceEventClass::kString, "setbit", call[1]);
   }
 }
 
@@ -330,7 +330,7 @@ constexpr Command kBitCommands[] = {
      "Counts the bits that are set in a string.", bitcount},
     {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", kLevel1,
      "Returns the position of the first set or clear bit in a string.", bitpos},
-    {"bitop", -4, kStore, Keys{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0", kLevel1,
+    {"bitop", -4, kStore, KeyPositions{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0", kLevel1,
      "Stores the bitwise AND, OR, XOR or NOT of strings in a key.", bitop},
     {"bitfield", -2, kStore, kOneKey, "bitmap", "3.2.0", kLevel1,
      "Reads, sets or increments integer bit fields in a string.", bitfield},

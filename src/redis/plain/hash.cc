@@ -55,12 +55,12 @@ Value Hash::find(std::string_view name) {
   return value;
 }
 
-bool Hash::put(std::string_view name, std::string_view value, Ttl ttl) {
+bool Hash::put(std::string_view name, std::string_view value, FieldTtlPolicy ttl) {
   const bool had_expired = has_expired(name);
   if (had_expired) {
-    call().notify(Event::kHash, "hexpired", key());
+    call().notify(KeyspaceEventClass::kHash, "hexpired", key());
   }
-  if (had_expired || ttl == Ttl::kRemove) {
+  if (had_expired || ttl == FieldTtlPolicy::kRemove) {
     set_expiry(name, Stamp::never());
   }
   return put_stored(name, value) || had_expired;
@@ -105,7 +105,7 @@ bool Hash::erase_stored(std::string_view name) {
   return was_found;
 }
 
-void Hash::for_each(const WriteMember& visit) {
+void Hash::for_each(const MemberReplyCallback& visit) {
   if (!has_expired_fields()) {
     return for_each_stored(visit);
   }
@@ -116,7 +116,7 @@ void Hash::for_each(const WriteMember& visit) {
   });
 }
 
-void Hash::for_each_stored(const WriteMember& visit) {
+void Hash::for_each_stored(const MemberReplyCallback& visit) {
   if (!is_small_) {
     for (CollectionRows::Cursor at = rows(kMemberTag).first(); at.valid(); at.next()) {
       visit(member_of(at.name()), at.value());
@@ -158,7 +158,7 @@ void Hash::find_gaps() {
   }
 }
 
-void Hash::visit_at(uint64_t rank, const WriteMember& visit) {
+void Hash::visit_at(uint64_t rank, const MemberReplyCallback& visit) {
   if (has_expired_fields() && gaps_.empty()) {
     find_gaps();
   }

@@ -15,19 +15,20 @@
 #include <string_view>
 #include <vector>
 
-#include "redis/members.h"
+#include "redis/member_collection.h"
 #include "redis/plain/parts.h"
 
 namespace quorate::redis::plain {
 
 class Hash : public Collection {
  public:
-  enum class Ttl : uint8_t { kRemove, kKeep };
+  enum class FieldTtlPolicy : uint8_t { kRemove, kKeep };
 
   Hash(Call& call, std::string_view name);
 
   // put() returns true if the field is new, and erase() returns true if the field existed.
-  bool put(std::string_view name, std::string_view value, Ttl ttl = Ttl::kRemove);
+  bool put(std::string_view name, std::string_view value,
+           FieldTtlPolicy ttl = FieldTtlPolicy::kRemove);
   bool erase(std::string_view name);
   // Sets the expiry time of a field; Stamp::never() removes its TTL. REQUIRES: the field exists,
   // and the time is in the future and a multiple of one millisecond.
@@ -37,10 +38,10 @@ class Hash : public Collection {
 
   // The string_views that the functions below provide are valid until the next change.
   [[nodiscard]] Value find(std::string_view name);
-  void for_each(const WriteMember& visit);
+  void for_each(const MemberReplyCallback& visit);
   // Visits the field at this zero-based position, not counting expired fields. REQUIRES: rank <
   // size(), and the hash has not changed since the first call of visit_at().
-  void visit_at(uint64_t rank, const WriteMember& visit);
+  void visit_at(uint64_t rank, const MemberReplyCallback& visit);
   // The number of fields that have not expired.
   [[nodiscard]] uint64_t size();
   // Returns never() if the field has no TTL, or does not exist.
@@ -64,7 +65,7 @@ class Hash : public Collection {
   // removed.
   bool put_stored(std::string_view name, std::string_view value);
   bool erase_stored(std::string_view name);
-  void for_each_stored(const WriteMember& visit);
+  void for_each_stored(const MemberReplyCallback& visit);
   void find_gaps();
   void encode_fields() override;
 

@@ -22,7 +22,7 @@ constexpr int64_t kFieldDeleted = 2;
 
 // ---- arguments ----------------------------------------------------------------------------------
 
-Stamp field_expiry_at(const Call& call, size_t at, Time form) {
+Stamp field_expiry_at(const Call& call, size_t at, ExpiryFormat form) {
   const int64_t number = call.integer(at);
   Call::require(number >= 0, "ERR invalid expire time, must be >= 0");
   if (is_absolute(form)) {
@@ -62,7 +62,7 @@ Arguments only_fields(const Call& call) {
 
 // Parses the arguments "FIELDS count field ..." for commands that allow other options before or
 // after them.
-struct FieldList {
+struct FieldListParser {
   // Reads the list that begins at `at`, and returns the position of its last word.
   size_t read(const Call& call, size_t at, size_t words_each, std::string_view count_error) {
     Call::require(words.empty(), "ERR FIELDS keyword specified multiple times");
@@ -77,8 +77,8 @@ struct FieldList {
 };
 
 // The arguments of HGETEX and HSETEX.
-struct FieldOptions : FieldList {
-  FieldOptions(const Call& call, bool is_set) {
+struct FieldExpiryOptions : FieldListParser {
+  FieldExpiryOptions(const Call& call, bool is_set) {
     constexpr std::array<std::string_view, 4> kTimes = {"ex", "px", "exat", "pxat"};
     for (size_t at = 2; at < call.size(); ++at) {
       const auto time = std::ranges::find_if(kTimes, [&](auto each) { return call.is(at, each); });
@@ -97,7 +97,7 @@ struct FieldOptions : FieldList {
         has_no_time = true;
       } else {
         Call::require(++at < call.size(), "ERR missing expire time");
-        expiry = field_expiry_at(call, at, static_cast<Time>(time - kTimes.begin()));
+        expiry = field_expiry_at(call, at, static_cast<ExpiryFormat>(time - kTimes.begin()));
       }
     }
     Call::require(!words.empty(), "ERR missing FIELDS argument");
@@ -112,9 +112,10 @@ struct FieldOptions : FieldList {
 
 // Sets the same expiry time on several fields of a hash, and then saves the hash and sends the
 // keyspace notification. A time in the past deletes the fields, and never() removes their TTLs.
-class ExpiryChange {
+class FieldExpiryUpdater {
  public:
-  ExpiryChange(Call& call, Hash& hash, Stamp expiry) : call_(call), hash_(hash), expiry_(expiry) {}
+  FieldExpiryUpdater(Call& call, Hash& hash, Stamp expiry)
+      : call_(call), hash_(hash), expiry_(expiry) {}
 
   // REQUIRES: the field exists.
   int64_t apply(std::string_view field) {
@@ -140,7 +141,7 @@ class ExpiryChange {
     } else if (expiry_ <= call_.now()) {
       event = "hdel";
     }
-    save_changed(call_, hash_, Event::kHash, event);
+    save_changed(call_, hash_, KeyspaceEventClass::kHash, event);
   }
 
  private:
@@ -152,11 +153,11 @@ class ExpiryChange {
 
 // ---- commands -----------------------------------------------------------------------------------
 
-template <Time kForm>
+template <ExpiryFormat kForm>
 void hexpire(Call& call) {
   Hash hash(call, call[1]);
   const Stamp expiry = field_expiry_at(call, 2, kForm);
-  FieldList fields;
+  FieldListParser fields;
   std::string condition;
   for (size_t at = 3; at < call.size(); ++at) {
     if (call.is(at, "fields")) {
@@ -172,7 +173,7 @@ void hexpire(Call& call) {
     }
   }
   Call::require(!fields.words.empty(), "ERR missing FIELDS argument");
-  ExpiryChange change(call, hash, expiry);
+  FieldExpiryUpdater change(call, hash, expiry);
   call.reply.array(fields.words.size());
   for (const std::string_view field : fields.words) {
     const Stamp old = hash.expiry_of(field);
@@ -193,7 +194,7 @@ void hexpire(Call& call) {
 void hpersist(Call& call) {
   Hash hash(call, call[1]);
   const Arguments fields = only_fields(call);
-  ExpiryChange change(call, hash, Stamp::never());
+  FieldExpiryUpdater change(call, hash, Stamp::never());
   call.reply.array(fields.size());
   for (const std::string_view field : fields) {
     call.reply.integer(hash.find(field).has_value() ? change.apply(field) : kNoSuchField);
@@ -203,7 +204,7 @@ void hpersist(Call& call) {
 
 // Implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Results in seconds are rounded up, unlike
 // the result of the TTL command.
-template <Time kForm>
+template <ExpiryFormat kForm>
 void httl(Call& call) {
   Hash hash(call, call[1]);
   const Arguments fields = only_fields(call);
@@ -222,7 +223,7 @@ void httl(Call& call) {
 }
 
 void get_and_expire(Call& call, Hash& hash, Arguments fields, std::optional<Stamp> expiry) {
-  ExpiryChange change(call, hash, expiry.value_or(Stamp::never()));
+  FieldExpiryUpdater change(call, hash, expiry.value_or(Stamp::never()));
   call.reply.array(fields.size());
   for (const std::string_view field : fields) {
     const Value value = hash.find(field);
@@ -241,12 +242,12 @@ void hgetdel(Call& call) {
 
 void hgetex(Call& call) {
   Hash hash(call, call[1]);
-  const FieldOptions options(call, false);
+  const FieldExpiryOptions options(call, false);
   get_and_expire(call, hash, options.words, options.has_no_time ? Stamp::never() : options.expiry);
 }
 
 void hsetex(Call& call) {
-  const FieldOptions options(call, true);
+  const FieldExpiryOptions options(call, true);
   const Arguments pairs = options.words;
   Hash hash(call, call[1]);
   for (size_t at = 0; options.must_exist.has_value() && at < pairs.size(); at += 2) {
@@ -255,11 +256,12 @@ void hsetex(Call& call) {
     }
   }
   for (size_t at = 0; at < pairs.size(); at += 2) {
-    hash.put(pairs[at], pairs[at + 1], options.has_no_time ? Hash::Ttl::kKeep : Hash::Ttl::kRemove);
+    hash.put(pairs[at], pairs[at + 1],
+             options.has_no_time ? Hash::FieldTtlPolicy::kKeep : Hash::FieldTtlPolicy::kRemove);
   }
-  save_changed(call, hash, Event::kHash, "hset");
+  save_changed(call, hash, KeyspaceEventClass::kHash, "hset");
   if (options.expiry.has_value()) {
-    ExpiryChange change(call, hash, *options.expiry);
+    FieldExpiryUpdater change(call, hash, *options.expiry);
     for (size_t at = 0; at < pairs.size(); at += 2) {
       if (hash.find(pairs[at]).has_value()) {  // a repeated field may have been deleted already
         change.apply(pairs[at]);
@@ -274,34 +276,38 @@ void hsetex(Call& call) {
 void hexpired(Call& call) {
   Hash hash(call, call[1]);
   if (hash.remove_expired()) {
-    save_changed(call, hash, Event::kHash, "hexpired");
+    save_changed(call, hash, KeyspaceEventClass::kHash, "hexpired");
   }
   call.reply.ok();
 }
 
 // Like EXPIRE, HEXPIRE and its variants are still accepted at the memory limit. Storing a TTL takes
 // a little memory, but frees more later.
-constexpr Keys kKeyWithReserve = kOneKey.using_reserve();
+constexpr KeyPositions kKeyWithReserve = kOneKey.using_reserve();
 
 constexpr Command kHashTtlCommands[] = {
     {"hexpire", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Sets the TTL of hash fields in seconds.", hexpire<Time::kEx>},
+     "Sets the TTL of hash fields in seconds.", hexpire<ExpiryFormat::kEx>},
     {"hpexpire", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Sets the TTL of hash fields in milliseconds.", hexpire<Time::kPx>},
+     "Sets the TTL of hash fields in milliseconds.", hexpire<ExpiryFormat::kPx>},
     {"hexpireat", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Sets the expiry time of hash fields, as a Unix time in seconds.", hexpire<Time::kExAt>},
+     "Sets the expiry time of hash fields, as a Unix time in seconds.",
+     hexpire<ExpiryFormat::kExAt>},
     {"hpexpireat", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Sets the expiry time of hash fields, as a Unix time in milliseconds.", hexpire<Time::kPxAt>},
+     "Sets the expiry time of hash fields, as a Unix time in milliseconds.",
+     hexpire<ExpiryFormat::kPxAt>},
     {"hpersist", -5, kWrite | kFast | kBlind, kOneKey, "hash", "7.4.0", kLevel1,
      "Removes the TTLs of fields.", hpersist},
     {"httl", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
-     "Returns the TTLs of fields in seconds.", httl<Time::kEx>},
+     "Returns the TTLs of fields in seconds.", httl<ExpiryFormat::kEx>},
     {"hpttl", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
-     "Returns the TTLs of fields in milliseconds.", httl<Time::kPx>},
+     "Returns the TTLs of fields in milliseconds.", httl<ExpiryFormat::kPx>},
     {"hexpiretime", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
-     "Returns the expiry times of hash fields, as Unix times in seconds.", httl<Time::kExAt>},
+     "Returns the expiry times of hash fields, as Unix times in seconds.",
+     httl<ExpiryFormat::kExAt>},
     {"hpexpiretime", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
-     "Returns the expiry times of hash fields, as Unix times in milliseconds.", httl<Time::kPxAt>},
+     "Returns the expiry times of hash fields, as Unix times in milliseconds.",
+     httl<ExpiryFormat::kPxAt>},
     {"hgetdel", -5, kWrite | kFast, kOneKey, "hash", "8.0.0", kLevel1,
      "Returns the values of fields, and deletes the fields.", hgetdel},
     {"hgetex", -5, kWrite | kFast, kKeyWithReserve, "hash", "8.0.0", kLevel1,

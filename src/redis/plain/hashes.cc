@@ -17,7 +17,7 @@ void hset(Call& call) {
   for (size_t at = 2; at < call.size(); at += 2) {
     added += hash.put(call[at], call[at + 1]);
   }
-  save_changed(call, hash, Event::kHash, "hset");
+  save_changed(call, hash, KeyspaceEventClass::kHash, "hset");
   if (kCounts) {
     call.reply.integer(added);
   } else {
@@ -40,7 +40,7 @@ void hdel(Call& call) {
     erased += hash.erase(name);
   }
   if (erased > 0) {
-    save_changed(call, hash, Event::kHash, "hdel");
+    save_changed(call, hash, KeyspaceEventClass::kHash, "hdel");
   }
   call.reply.integer(erased);
 }
@@ -49,8 +49,8 @@ void hincrby(Call& call) {
   const int64_t delta = call.integer(3);
   Hash hash(call, call[1]);
   const int64_t sum = add_integer(hash.find(call[2]), delta, "hash value is not an integer");
-  hash.put(call[2], std::to_string(sum), Hash::Ttl::kKeep);
-  save_changed(call, hash, Event::kHash, "hincrby");
+  hash.put(call[2], std::to_string(sum), Hash::FieldTtlPolicy::kKeep);
+  save_changed(call, hash, KeyspaceEventClass::kHash, "hincrby");
   call.reply.integer(sum);
 }
 
@@ -59,8 +59,8 @@ void hincrbyfloat(Call& call) {
   Hash hash(call, call[1]);
   const std::string sum =
       add_decimal(call, hash.find(call[2]), call[3], "ERR hash value is not a float");
-  hash.put(call[2], sum, Hash::Ttl::kKeep);
-  save_changed(call, hash, Event::kHash, "hincrbyfloat");
+  hash.put(call[2], sum, Hash::FieldTtlPolicy::kKeep);
+  save_changed(call, hash, KeyspaceEventClass::kHash, "hincrbyfloat");
   call.reply.bulk(sum);
 }
 
@@ -123,7 +123,7 @@ void hscan(Call& call) {
   const ScanOptions options = scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");
-  const Reply::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint mark = call.reply.mark();
   size_t count = 0;
   hash.for_each([&](auto name, auto value) {
     if (options.pattern.matches(name)) {

@@ -84,8 +84,8 @@ bool raise_dense(std::string& value, HllRegister wanted) {
   return wanted.rank > old;
 }
 
-Key find_sketch(Call& call, std::string_view name) {
-  const Key key = call.find_string(name);
+KeyEntry find_sketch(Call& call, std::string_view name) {
+  const KeyEntry key = call.find_string(name);
   const std::string_view value = key.value;
   Call::require(!key.found || (value.size() >= kHeaderBytes && value.starts_with("HYLL") &&
                                (value[4] == 1 || (value[4] == 0 && value.size() == kDenseBytes))),
@@ -93,18 +93,18 @@ Key find_sketch(Call& call, std::string_view name) {
   return key;
 }
 
-bool is_dense(const Key& key) { return key.found && key.value[4] == 0; }
+bool is_dense(const KeyEntry& key) { return key.found && key.value[4] == 0; }
 
 void put_sketch(Call& call, std::string value, Stamp expires) {
   value[kHeaderBytes - 1] |= '\x80';
   call.put_string(call[1], value, expires);
-  call.notify(Event::kString, "pfadd", call[1]);
+  call.notify(KeyspaceEventClass::kString, "pfadd", call[1]);
 }
 
 // A decoded HyperLogLog, with one byte per register.
 class HyperLogLog {
  public:
-  void merge(Call& call, const Key& key) {
+  void merge(Call& call, const KeyEntry& key) {
     call.maybe_yield(kStepsPerSketch);
     if (is_dense(key)) {
       is_dense_ = true;
@@ -207,7 +207,7 @@ class HyperLogLog {
 // A dense value is updated directly, which is much faster than decoding all registers into a
 // HyperLogLog. Only a sparse or missing value is decoded.
 void pfadd(Call& call) {
-  const Key key = find_sketch(call, call[1]);
+  const KeyEntry key = find_sketch(call, call[1]);
   std::string dense(is_dense(key) ? key.value : "");
   HyperLogLog sketch;
   if (dense.empty()) {
@@ -250,8 +250,8 @@ constexpr Command kHyperLogLogCommands[] = {
      "Adds elements to a HyperLogLog.", pfadd},
     {"pfcount", -2, kReadOnly, kEachKey, "hyperloglog", "2.8.9", kLevel1,
      "Estimates the number of distinct elements in the union of HyperLogLogs.", pfcount},
-    {"pfmerge", -2, kStore, Keys{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9", kLevel1,
-     "Merges HyperLogLogs into a destination key.", pfmerge},
+    {"pfmerge", -2, kStore, KeyPositions{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9",
+     kLevel1, "Merges HyperLogLogs into a destination key.", pfmerge},
 };
 
 }  // namespace

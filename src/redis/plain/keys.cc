@@ -25,13 +25,13 @@ void exists(Call& call) {
 }
 
 void tell_type(Call& call) {
-  const Key key = call.find(call[1]);
+  const KeyEntry key = call.find(call[1]);
   call.reply.simple(key.found ? name_of(key.type) : "none");
 }
 
 // ---- expiry -------------------------------------------------------------------------------------
 
-template <Time kForm>
+template <ExpiryFormat kForm>
 void expire(Call& call) {
   const Arguments options = call.arguments.subspan(3);
   for (const std::string_view word : options) {
@@ -55,9 +55,9 @@ void expire(Call& call) {
   call.reply.integer(!is_refused && expire_key(call, call[1], expires));
 }
 
-template <Time kForm>
+template <ExpiryFormat kForm>
 void ttl(Call& call) {
-  const Key key = call.find(call[1]);
+  const KeyEntry key = call.find(call[1]);
   if (!key.found || key.expires == Stamp::never()) {
     return call.reply.integer(key.found ? -1 : -2);
   }
@@ -69,10 +69,10 @@ void persist(Call& call) { call.reply.integer(persist_key(call, call[1])); }
 
 // ---- moving and copying -------------------------------------------------------------------------
 
-Db database_at(const Call& call, size_t at) {
+DbIndex database_at(const Call& call, size_t at) {
   const int64_t db = integer_between(call, at, INT32_MIN, INT32_MAX);
   Call::require(db >= 0 && db < kDatabases, "ERR DB index is out of range");
-  return static_cast<Db>(db);
+  return static_cast<DbIndex>(db);
 }
 
 template <bool kReplaces>
@@ -81,8 +81,8 @@ void rename_key(Call& call) {
   const bool moves = call[1] != call[2] && (kReplaces || !call.find(call[2]).found);
   if (moves) {
     call.move(call.address(call[1]), call.address(call[2]));
-    call.notify(Event::kGeneric, "rename_from", call[1]);
-    call.notify(Event::kGeneric, "rename_to", call[2]);
+    call.notify(KeyspaceEventClass::kGeneric, "rename_from", call[1]);
+    call.notify(KeyspaceEventClass::kGeneric, "rename_to", call[2]);
   }
   if (kReplaces) {
     call.reply.ok();
@@ -92,19 +92,19 @@ void rename_key(Call& call) {
 }
 
 void move_key(Call& call) {
-  const Address target{database_at(call, 2), call[1]};
+  const DbKey target{database_at(call, 2), call[1]};
   Call::require(target.db != call.session.db, kSameKey);
   const bool moves = call.find(call[1]).found && !call.find(target).found;
   if (moves) {
     call.move(call.address(call[1]), target);
-    call.notify(Event::kGeneric, "move_from", call[1]);
-    call.notify(Event::kGeneric, "move_to", target);
+    call.notify(KeyspaceEventClass::kGeneric, "move_from", call[1]);
+    call.notify(KeyspaceEventClass::kGeneric, "move_to", target);
   }
   call.reply.integer(moves);
 }
 
 void copy_key(Call& call) {
-  Address target = call.address(call[2]);
+  DbKey target = call.address(call[2]);
   bool replaces = false;
   for (size_t at = 3; at < call.size(); ++at) {
     if (call.is(at, "replace")) {
@@ -119,7 +119,7 @@ void copy_key(Call& call) {
   const bool copies = call.find(call[1]).found && (replaces || !call.find(target).found);
   if (copies) {
     call.copy(call.address(call[1]), target);
-    call.notify(Event::kGeneric, "copy_to", target);
+    call.notify(KeyspaceEventClass::kGeneric, "copy_to", target);
   }
   call.reply.integer(copies);
 }
@@ -127,7 +127,7 @@ void copy_key(Call& call) {
 // ---- OBJECT and MEMORY --------------------------------------------------------------------------
 
 // Returns the encoding that Redis would use for a new key with this content.
-std::string_view encoding_of(Call& call, std::string_view name, const Key& key) {
+std::string_view encoding_of(Call& call, std::string_view name, const KeyEntry& key) {
   constexpr size_t kEmbeddedBytesMax = 44;
   if (key.type == Type::kString) {
     int64_t number = 0;
@@ -163,7 +163,7 @@ std::string_view encoding_of(Call& call, std::string_view name, const Key& key) 
 
 void object_encoding(Call& call) {
   call.count_lookups(1);
-  const Key key = call.find(call.address(call[2]), true);
+  const KeyEntry key = call.find(call.address(call[2]), true);
   if (key.found) {
     call.reply.bulk(encoding_of(call, call[2], key));
   } else {
@@ -215,7 +215,7 @@ void memory_usage(Call& call) {
     Call::require(call.is(at, "samples") && call.integer(at + 1) >= 0, kSyntaxError);
   }
   call.count_lookups(0);
-  const Key key = call.find(call.address(call[2]), true);
+  const KeyEntry key = call.find(call.address(call[2]), true);
   if (!key.found) {
     return call.reply.null();
   }
@@ -233,7 +233,7 @@ void list_subcommands(Call& call) {
 // Visits the keys of a database from `first` on, until `visit` returns false. `visit` may remove
 // the key.
 using VisitKey = std::function<bool(std::string_view name, Type type)>;
-bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& visit) {
+bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey& visit) {
   call.count_lookups(0);
   const StoreView& view = call.session.view;
   const std::string prefix = view.keys_prefix(db);
@@ -249,7 +249,7 @@ bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& vis
     place = at.key();
     const std::string_view name = std::string_view(place).substr(prefix.size());
     const uint64_t revision = view.revision();
-    if (const Key key = call.find(Address{db, name}); key.found && !visit(name, key.type)) {
+    if (const KeyEntry key = call.find(DbKey{db, name}); key.found && !visit(name, key.type)) {
       return false;
     }
     if (revision == view.revision()) {
@@ -271,7 +271,7 @@ IndexRange ranks_of_keys(const Call& call) {
 }
 
 void tell_keys(Call& call, const ScanOptions& options) {
-  const Reply::Savepoint mark = call.reply.mark();
+  const ReplyWriter::Savepoint mark = call.reply.mark();
   size_t count = 0;
   for_each_key(call, call.session.db, {}, [&](std::string_view name, Type type) {
     if ((!options.type.has_value() || is_word(*options.type, name_of(type))) &&
@@ -307,7 +307,7 @@ void randomkey(Call& call) {
     return call.reply.null();
   }
   const StoreView& view = call.session.view;
-  const Db db = call.session.db;
+  const DbIndex db = call.session.db;
   const uint64_t rank = ranks.begin + call.random() % (ranks.end - ranks.begin);
   const std::string drawn(view.table().at_rank(rank).key().substr(view.keys_prefix(db).size()));
   const auto tell = [&call](std::string_view name, Type) {
@@ -325,16 +325,16 @@ void flush(Call& call) {
   Call::require(
       call.size() == 1 || (call.size() == 2 && (call.is(1, "sync") || call.is(1, "async"))),
       kSyntaxError);
-  for (Db db = 0; db < kDatabases; ++db) {
+  for (DbIndex db = 0; db < kDatabases; ++db) {
     if (kEveryDatabase || db == call.session.db) {
-      for_each_key(call, db, {}, [&](auto name, Type) { return call.remove(Address{db, name}); });
+      for_each_key(call, db, {}, [&](auto name, Type) { return call.remove(DbKey{db, name}); });
     }
   }
   call.reply.ok();
 }
 
-constexpr Keys kSecondKey = {2, 2, 1};
-constexpr Keys kRenamed = {1, 2, 1, source_and_target<kReadWrite>};
+constexpr KeyPositions kSecondKey = {2, 2, 1};
+constexpr KeyPositions kRenamed = {1, 2, 1, source_and_target<kReadWrite>};
 constexpr uint32_t kQuickBlind = kWrite | kFast | kBlind;
 
 constexpr Command kObjectCommands[] = {
@@ -369,21 +369,21 @@ constexpr Command kKeyCommands[] = {
     {"type", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel1, "Returns the type of a key.",
      tell_type},
     {"expire", -3, kQuickBlind, kOneKey, "generic", "1.0.0", kLevel1,
-     "Sets the TTL of a key in seconds.", expire<Time::kEx>},
+     "Sets the TTL of a key in seconds.", expire<ExpiryFormat::kEx>},
     {"pexpire", -3, kQuickBlind, kOneKey, "generic", "2.6.0", kLevel1,
-     "Sets the TTL of a key in milliseconds.", expire<Time::kPx>},
+     "Sets the TTL of a key in milliseconds.", expire<ExpiryFormat::kPx>},
     {"expireat", -3, kQuickBlind, kOneKey, "generic", "1.2.0", kLevel1,
-     "Sets the expiry time of a key, as a Unix time in seconds.", expire<Time::kExAt>},
+     "Sets the expiry time of a key, as a Unix time in seconds.", expire<ExpiryFormat::kExAt>},
     {"pexpireat", -3, kQuickBlind, kOneKey, "generic", "2.6.0", kLevel1,
-     "Sets the expiry time of a key, as a Unix time in milliseconds.", expire<Time::kPxAt>},
+     "Sets the expiry time of a key, as a Unix time in milliseconds.", expire<ExpiryFormat::kPxAt>},
     {"ttl", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel1,
-     "Returns the seconds until a key expires.", ttl<Time::kEx>},
+     "Returns the seconds until a key expires.", ttl<ExpiryFormat::kEx>},
     {"pttl", 2, kReadFast, kOneKey, "generic", "2.6.0", kLevel1,
-     "Returns the milliseconds until a key expires.", ttl<Time::kPx>},
+     "Returns the milliseconds until a key expires.", ttl<ExpiryFormat::kPx>},
     {"expiretime", 2, kReadFast, kOneKey, "generic", "7.0.0", kLevel1,
-     "Returns the Unix time of a key's expiry in seconds.", ttl<Time::kExAt>},
+     "Returns the Unix time of a key's expiry in seconds.", ttl<ExpiryFormat::kExAt>},
     {"pexpiretime", 2, kReadFast, kOneKey, "generic", "7.0.0", kLevel1,
-     "Returns the Unix time of a key's expiry in milliseconds.", ttl<Time::kPxAt>},
+     "Returns the Unix time of a key's expiry in milliseconds.", ttl<ExpiryFormat::kPxAt>},
     {"persist", 2, kQuickBlind, kOneKey, "generic", "2.2.0", kLevel1, "Removes a key's expiry.",
      persist},
     {"rename", 3, kWrite, kRenamed.using_reserve(), "generic", "1.0.0", kLevel1, "Renames a key.",
@@ -392,8 +392,8 @@ constexpr Command kKeyCommands[] = {
      "Renames a key, only if no key with the new name exists.", rename_key<false>},
     {"move", 3, kWrite | kFast, kOneKey, "generic", "1.0.0", kLevel1,
      "Moves a key to another database.", move_key},
-    {"copy", -3, kStore, Keys{1, 2, 1, source_and_target<rights::kRead>}, "generic", "6.2.0",
-     kLevel1, "Copies a key.", copy_key},
+    {"copy", -3, kStore, KeyPositions{1, 2, 1, source_and_target<rights::kRead>}, "generic",
+     "6.2.0", kLevel1, "Copies a key.", copy_key},
     {"object", -2, 0, kNoKey, "generic", "2.2.3", kLevel1, "Shows how a key is stored and used.",
      nullptr, kObjectCommands},
     {"memory", -2, 0, kNoKey, "server", "4.0.0", kLevel1, "A container for memory commands.",

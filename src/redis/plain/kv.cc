@@ -30,8 +30,8 @@ KvOptions options_from(const Call& call, size_t at, uint32_t accepted) {
   return options;
 }
 
-Stamp expiry_of(const Call& call, const Ttl& ttl, Stamp current) {
-  if (ttl.kind == Ttl::Kind::kAbsolute) {
+Stamp expiry_of(const Call& call, const RequestedTtl& ttl, Stamp current) {
+  if (ttl.kind == RequestedTtl::Kind::kAbsolute) {
     call.require_accurate_clock();
   }
   return ttl.expiry(call.now(), current);
@@ -41,7 +41,7 @@ bool is_internal(const Call& call) { return (call.command.flags & kInternal) != 
 
 // Adds a key's data to the reply of a _KV.* command, which the HTTP and embedded APIs use
 // internally. Unlike a public KV.* reply, it has all fields, and the expiry time in microseconds.
-void write_whole_key(const Key& key, bool with_value, Reply& reply) {
+void write_whole_key(const KeyEntry& key, bool with_value, ReplyWriter& reply) {
   if (!key.found) {
     return reply.null();
   }
@@ -56,7 +56,7 @@ void write_whole_key(const Key& key, bool with_value, Reply& reply) {
   reply.field("count", key.count);
 }
 
-void write_previous(Call& call, const Key& previous) {
+void write_previous(Call& call, const KeyEntry& previous) {
   call.reply.bulk("previous");
   if (is_internal(call)) {
     write_whole_key(previous, true, call.reply);
@@ -69,10 +69,10 @@ void write_previous(Call& call, const Key& previous) {
 
 // Looks up the key that is about to be written, and fails if the write's condition does not hold.
 // With the option GET, the old value is copied into `copy`, so that it stays valid after the write.
-Key find_for_write(Call& call, const KvOptions& options, std::string& copy) {
+KeyEntry find_for_write(Call& call, const KvOptions& options, std::string& copy) {
   const bool with_value =
-      options.with_previous || options.condition.kind == Condition::Kind::kValue;
-  Key key = call.find(call.address(call[1]), with_value);
+      options.with_previous || options.condition.kind == WriteCondition::Kind::kValue;
+  KeyEntry key = call.find(call.address(call[1]), with_value);
   Call::require(!options.with_previous || key.type == Type::kString, kWrongType);
   Call::require_ok(options.condition.check(key));
   key.value = copy.assign(options.with_previous ? key.value : std::string_view());
@@ -81,12 +81,13 @@ Key find_for_write(Call& call, const KvOptions& options, std::string& copy) {
 
 // Sends the keyspace notifications for a write, and returns the revision of that write. The store's
 // current revision may be higher, because each notification increments the revision.
-uint64_t notify_write(Call& call, std::string_view key, std::string_view event, const Ttl& ttl) {
-  call.notify(Event::kString, event, key);
-  if (ttl.kind == Ttl::Kind::kRelative || ttl.kind == Ttl::Kind::kAbsolute) {
-    call.notify(Event::kGeneric, "expire", key);
+uint64_t notify_write(Call& call, std::string_view key, std::string_view event,
+                      const RequestedTtl& ttl) {
+  call.notify(KeyspaceEventClass::kString, event, key);
+  if (ttl.kind == RequestedTtl::Kind::kRelative || ttl.kind == RequestedTtl::Kind::kAbsolute) {
+    call.notify(KeyspaceEventClass::kGeneric, "expire", key);
   }
-  const Key written = call.find(key);  // missing if its expiry time has passed
+  const KeyEntry written = call.find(key);  // missing if its expiry time has passed
   if (written.found) {
     return written.modified;
   }
@@ -99,7 +100,7 @@ void kv_put(Call& call) {
       call, 3,
       KvOptions::kTtl | KvOptions::kIfAbsent | KvOptions::kIfMatches | KvOptions::kPrevious);
   std::string copy;
-  const Key old = find_for_write(call, options, copy);
+  const KeyEntry old = find_for_write(call, options, copy);
   call.put_string(call[1], call[2], expiry_of(call, options.ttl, old.expires));
   const uint64_t revision = notify_write(call, call[1], "set", options.ttl);
   call.reply.map(2 + (is_internal(call) ? 1 : 0) + (options.with_previous ? 1 : 0));
@@ -117,9 +118,9 @@ void kv_put(Call& call) {
 // serves transactions and scripts. They always read the newest state, so the staleness is 0.
 void kv_get(Call& call) {
   const bool with_value = options_from(call, 2, KvOptions::kNoValue).with_value;
-  const Key key = with_value ? call.find_string(call[1]) : call.find(call[1]);
+  const KeyEntry key = with_value ? call.find_string(call[1]) : call.find(call[1]);
   if (is_internal(call)) {
-    Call::require_ok(Condition{Condition::Kind::kPresent}.check(key));
+    Call::require_ok(WriteCondition{WriteCondition::Kind::kPresent}.check(key));
     write_whole_key(key, with_value, call.reply);
   } else {
     write_kv_get_reply(key, with_value, 0, call.reply);
@@ -130,7 +131,7 @@ void kv_get(Call& call) {
 void kv_del(Call& call) {
   const KvOptions options = options_from(call, 2, KvOptions::kIfMatches | KvOptions::kPrevious);
   std::string copy;
-  const Key old = find_for_write(call, options, copy);
+  const KeyEntry old = find_for_write(call, options, copy);
   const bool was_deleted = delete_key(call, call[1]);
   call.reply.map(options.with_previous ? 3 : 2);
   call.reply.field("count", was_deleted ? 1 : 0);
@@ -144,11 +145,11 @@ void kv_del(Call& call) {
 // variant _KV.INCR, which the HTTP and embedded APIs use, removes the TTL in that case.
 void kv_incr(Call& call) {
   const int64_t delta = call.integer(2);
-  Ttl ttl = options_from(call, 3, KvOptions::kTtl).ttl;
-  if (ttl.kind == Ttl::Kind::kNone && !is_internal(call)) {
-    ttl.kind = Ttl::Kind::kKeep;
+  RequestedTtl ttl = options_from(call, 3, KvOptions::kTtl).ttl;
+  if (ttl.kind == RequestedTtl::Kind::kNone && !is_internal(call)) {
+    ttl.kind = RequestedTtl::Kind::kKeep;
   }
-  const Key old = call.find_string(call[1]);
+  const KeyEntry old = call.find_string(call[1]);
   const Result<int64_t> sum = state::add_whole(value_of(old).value_or("0"), delta);
   Call::require_ok(sum.status());
   call.put_string(call[1], std::to_string(*sum), expiry_of(call, ttl, old.expires));
@@ -159,7 +160,7 @@ void kv_incr(Call& call) {
   call.reply.field("revision", revision);
 }
 
-void write_part(Call& call, const Key& old, uint64_t offset, std::string_view event) {
+void write_part(Call& call, const KeyEntry& old, uint64_t offset, std::string_view event) {
   const uint64_t bytes = overwrite(call, old, offset, call.arguments.back());
   const uint64_t revision = notify_write(call, call[1], event, {});
   call.reply.map(3);
@@ -170,7 +171,7 @@ void write_part(Call& call, const Key& old, uint64_t offset, std::string_view ev
 
 // _KV.APPEND key value
 void kv_append(Call& call) {
-  const Key old = call.find_string(call[1]);
+  const KeyEntry old = call.find_string(call[1]);
   write_part(call, old, old.value.size(), "append");
 }
 
@@ -192,9 +193,9 @@ bool set_expiry(Call& call, std::string_view key, Stamp expires) {
 // _KV.TOUCH key ALWAYS|NX|XX|GT|LT [options]. Sets the key's TTL, or removes the TTL if the options
 // specify none. NX, XX, GT and LT work as in EXPIRE.
 void kv_touch(Call& call) {
-  const Ttl ttl = options_from(call, 3, KvOptions::kTtl).ttl;
-  const Key key = call.find(call[1]);
-  Call::require_ok(Condition{Condition::Kind::kPresent}.check(key));
+  const RequestedTtl ttl = options_from(call, 3, KvOptions::kTtl).ttl;
+  const KeyEntry key = call.find(call[1]);
+  Call::require_ok(WriteCondition{WriteCondition::Kind::kPresent}.check(key));
   const Stamp old = key.expires;
   const Stamp expires = expiry_of(call, ttl, old);
   const bool is_refused = call.is(2, old == Stamp::never() ? "xx" : "nx") ||
@@ -214,7 +215,7 @@ void kv_mput(Call& call) {
   KvOptions options;
   fail_on_error(parse_kv_mput(call.arguments, pairs, options));
   require_valid_keys(call);
-  if (options.condition.kind == Condition::Kind::kAbsent) {
+  if (options.condition.kind == WriteCondition::Kind::kAbsent) {
     for (size_t at = 0; at < pairs.size(); at += 2) {
       Call::require(!call.find(pairs[at]).found, "EXISTS one of the keys exists");
     }
@@ -245,7 +246,7 @@ void kv_mdel(Call& call) {
 
 // KV.MTOUCH milliseconds|PERSIST key [key ...]
 void kv_mtouch(Call& call) {
-  Ttl ttl;
+  RequestedTtl ttl;
   fail_on_error(parse_kv_mtouch(call.arguments, ttl));
   require_valid_keys(call);
   const Stamp expires = expiry_of(call, ttl, Stamp::never());
@@ -279,8 +280,8 @@ uint64_t copied_unless_no_value(Arguments arguments, uint64_t size) {
   return has_option(arguments, 2, "novalue") ? 0 : size;
 }
 
-constexpr Keys kKeyOfPut = {1, 1, 1, keys_of_conditional_write<3>, copied_with_get<3>};
-constexpr Keys kKeyOfDel = {1, 1, 1, keys_of_conditional_write<2>, copied_with_get<2>};
+constexpr KeyPositions kKeyOfPut = {1, 1, 1, keys_of_conditional_write<3>, copied_with_get<3>};
+constexpr KeyPositions kKeyOfDel = {1, 1, 1, keys_of_conditional_write<2>, copied_with_get<2>};
 
 constexpr Command kVersionedCommands[] = {
     {"kv.put", -3, kStoreFast, kKeyOfPut, "kv", "0.1.0", kLevel1,
@@ -296,7 +297,7 @@ constexpr Command kVersionedCommands[] = {
     {"kv.incr", -3, kStoreFast, kOneKey.with(nothing_copied), "kv", "0.1.0", kLevel1,
      "Increments an integer, and returns its new value and version. Options: EX, PX, EXAT, PXAT.",
      kv_incr},
-    {"kv.mput", -4, kStore, Keys{0, 0, 0, keys_of_mput}.with(nothing_copied), "kv", "0.1.0",
+    {"kv.mput", -4, kStore, KeyPositions{0, 0, 0, keys_of_mput}.with(nothing_copied), "kv", "0.1.0",
      kLevel1,
      "Sets several keys: KV.MPUT count key value [key value ...]. Options: EX, PX, EXAT, PXAT, NX.",
      kv_mput},
@@ -304,7 +305,7 @@ constexpr Command kVersionedCommands[] = {
      "Returns several keys with their versions and revisions.", kv_mget},
     {"kv.mdel", -2, kWrite | kBlind, kEachKey.with(nothing_copied), "kv", "0.1.0", kLevel1,
      "Deletes several keys.", kv_mdel},
-    {"kv.mtouch", -3, kWrite | kBlind, Keys{2, -1, 1}, "kv", "0.1.0", kLevel1,
+    {"kv.mtouch", -3, kWrite | kBlind, KeyPositions{2, -1, 1}, "kv", "0.1.0", kLevel1,
      "Sets or removes the TTL of several keys: KV.MTOUCH milliseconds|PERSIST key [key ...].",
      kv_mtouch},
     {"_kv.put", -3, kInternal | kStore, kKeyOfPut, "kv", "", kLevel1, "", kv_put},

@@ -29,7 +29,7 @@ int64_t integer_between(const Call& call, size_t at, int64_t min, int64_t max) {
   return number;
 }
 
-Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive) {
+Stamp expiry_at(const Call& call, size_t at, ExpiryFormat form, bool must_be_positive) {
   const int64_t number = call.integer(at);
   if (is_absolute(form)) {
     call.require_accurate_clock();
@@ -87,7 +87,7 @@ std::string add_decimal(Call& call, Value value, std::string_view delta, std::st
   return sum->text();
 }
 
-void tell_value(Reply& reply, Value value) {
+void tell_value(ReplyWriter& reply, Value value) {
   if (value.has_value()) {
     reply.bulk(*value);
   } else {
@@ -104,7 +104,7 @@ std::string grown(Call& call, std::string_view value, uint64_t size) {
   return copy;
 }
 
-uint64_t overwrite(Call& call, const Key& key, uint64_t offset, std::string_view part) {
+uint64_t overwrite(Call& call, const KeyEntry& key, uint64_t offset, std::string_view part) {
   std::string value = grown(call, key.value, offset + part.size());
   value.replace(offset, part.size(), part);
   call.put_string(call[1], value, key.expires);
@@ -114,7 +114,7 @@ uint64_t overwrite(Call& call, const Key& key, uint64_t offset, std::string_view
 bool delete_key(Call& call, std::string_view key) {
   const bool was_found = call.remove(key);
   if (was_found) {
-    call.notify(Event::kGeneric, "del", key);
+    call.notify(KeyspaceEventClass::kGeneric, "del", key);
   }
   return was_found;
 }
@@ -122,30 +122,31 @@ bool delete_key(Call& call, std::string_view key) {
 bool expire_key(Call& call, std::string_view key, Stamp expires) {
   const bool was_found = call.expire(key, expires);
   if (was_found) {
-    call.notify(Event::kGeneric, expires <= call.now() ? "del" : "expire", key);
+    call.notify(KeyspaceEventClass::kGeneric, expires <= call.now() ? "del" : "expire", key);
   }
   return was_found;
 }
 
 bool persist_key(Call& call, std::string_view key) {
-  const Key old = call.find(key);
+  const KeyEntry old = call.find(key);
   if (!old.found || old.expires == Stamp::never()) {
     return false;
   }
   call.expire(key, Stamp::never());
-  call.notify(Event::kGeneric, "persist", key);
+  call.notify(KeyspaceEventClass::kGeneric, "persist", key);
   return true;
 }
 
-void save_changed(Call& call, Collection& collection, Event event, std::string_view name) {
+void save_changed(Call& call, Collection& collection, KeyspaceEventClass event,
+                  std::string_view name) {
   const bool stays = collection.save();
   call.notify(event, name, collection.key());
   if (!stays) {
-    call.notify(Event::kGeneric, "del", collection.key());
+    call.notify(KeyspaceEventClass::kGeneric, "del", collection.key());
   }
 }
 
-void save_result(Call& call, Collection& result, Event event, std::string_view name) {
+void save_result(Call& call, Collection& result, KeyspaceEventClass event, std::string_view name) {
   if (result.count == 0) {
     delete_key(call, result.key());
   } else {

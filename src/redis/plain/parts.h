@@ -12,7 +12,7 @@
 
 namespace quorate::redis::plain {
 
-// ---- for Keys::find -----------------------------------------------------------------------------
+// ---- for KeyPositions::find ---------------------------------------------------------------------
 template <size_t kTargetAt>
 void target_and_sources(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[kTargetAt], rights::kWrite});
@@ -30,13 +30,14 @@ void source_and_target(Arguments arguments, KeyUses& uses) {
 [[nodiscard]] int64_t integer_between(const Call& call, size_t at, int64_t min, int64_t max);
 
 // The forms of an expiry time, named after the options of SET.
-enum class Time : uint8_t { kEx, kPx, kExAt, kPxAt };
-[[nodiscard]] constexpr int64_t millis_of(Time form) {
-  return form == Time::kEx || form == Time::kExAt ? 1'000 : 1;
+enum class ExpiryFormat : uint8_t { kEx, kPx, kExAt, kPxAt };
+[[nodiscard]] constexpr int64_t millis_of(ExpiryFormat form) {
+  return form == ExpiryFormat::kEx || form == ExpiryFormat::kExAt ? 1'000 : 1;
 }
-[[nodiscard]] constexpr bool is_absolute(Time form) { return form >= Time::kExAt; }
+[[nodiscard]] constexpr bool is_absolute(ExpiryFormat form) { return form >= ExpiryFormat::kExAt; }
 // Parses an expiry time, which may be in the past.
-[[nodiscard]] Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive);
+[[nodiscard]] Stamp expiry_at(const Call& call, size_t at, ExpiryFormat form,
+                              bool must_be_positive);
 
 // The half-open range [begin, end).
 struct IndexRange {
@@ -61,18 +62,18 @@ using Value = std::optional<std::string_view>;
                                                        std::string_view error);
 
 // ---- changes and replies ------------------------------------------------------------------------
-[[nodiscard]] inline Value value_of(const Key& key) {
+[[nodiscard]] inline Value value_of(const KeyEntry& key) {
   if (!key.found) {
     return Value();
   }
   return Value(key.value);
 }
-void tell_value(Reply& reply, Value value);
+void tell_value(ReplyWriter& reply, Value value);
 // Returns a copy of the string, padded with zero bytes to at least this size.
 [[nodiscard]] std::string grown(Call& call, std::string_view value, uint64_t size);
 // Writes `part` into a string at `offset`, and returns the string's new size. The string's key is
 // the command's first argument, and `key` must be the result of looking it up.
-[[nodiscard]] uint64_t overwrite(Call& call, const Key& key, uint64_t offset,
+[[nodiscard]] uint64_t overwrite(Call& call, const KeyEntry& key, uint64_t offset,
                                  std::string_view part);
 
 // These change a key and send the keyspace notifications. The first three return true if the key
@@ -80,9 +81,10 @@ void tell_value(Reply& reply, Value value);
 bool delete_key(Call& call, std::string_view key);
 bool expire_key(Call& call, std::string_view key, Stamp expires);
 bool persist_key(Call& call, std::string_view key);
-void save_changed(Call& call, Collection& collection, Event event, std::string_view name);
+void save_changed(Call& call, Collection& collection, KeyspaceEventClass event,
+                  std::string_view name);
 // Stores the result of a command such as SUNIONSTORE, and replies with its number of elements.
 // REQUIRES: `result` was opened with kReplace, so that saving it overwrites the destination key.
-void save_result(Call& call, Collection& result, Event event, std::string_view name);
+void save_result(Call& call, Collection& result, KeyspaceEventClass event, std::string_view name);
 
 }  // namespace quorate::redis::plain

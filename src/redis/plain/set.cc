@@ -23,7 +23,7 @@ bool Set::add(std::string_view member) {
 bool Set::erase(std::string_view member) {
   const bool is_found = has(member);
   if (is_found) {
-    Members::erase(member, {});
+    MemberCollection::erase(member, {});
   }
   return is_found;
 }
@@ -164,8 +164,8 @@ void intersect(Call& call, Arguments keys, const TakeRow& take) {
 using Combine = void (*)(Call& call, Arguments keys, const TakeRow& take);
 
 void tell_set(Call& call, Combine combine, Arguments keys) {
-  Reply& reply = call.reply;
-  const Reply::Savepoint mark = reply.mark();
+  ReplyWriter& reply = call.reply;
+  const ReplyWriter::Savepoint mark = reply.mark();
   size_t count = 0;
   std::vector<int64_t> numbers;
   combine(call, keys, [&](std::string_view row) {
@@ -200,7 +200,7 @@ void store_combined(Call& call) {
     return true;
   });
   call.count_lookups(0);  // an empty result looks up the destination to delete it
-  save_result(call, result, Event::kSet, call.command.name);
+  save_result(call, result, KeyspaceEventClass::kSet, call.command.name);
 }
 
 void sintercard(Call& call) {
@@ -235,7 +235,7 @@ void change_members(Call& call) {
     changed += (members.*kChange)(member);
   }
   if (changed > 0) {
-    save_changed(call, members, Event::kSet, call.command.name);
+    save_changed(call, members, KeyspaceEventClass::kSet, call.command.name);
   }
   call.reply.integer(changed);
 }
@@ -248,9 +248,9 @@ void smove(Call& call) {
   Set target(call, call[2]);
   call.reply.integer(source.has(call[3]));
   if (call[1] != call[2] && source.erase(call[3])) {
-    save_changed(call, source, Event::kSet, "srem");
+    save_changed(call, source, KeyspaceEventClass::kSet, "srem");
     if (target.add(call[3])) {
-      save_changed(call, target, Event::kSet, "sadd");
+      save_changed(call, target, KeyspaceEventClass::kSet, "sadd");
     }
   }
 }
@@ -277,7 +277,7 @@ void spop(Call& call) {
     source.erase(member_of(at.name()));
   }
   if (count > 0) {
-    save_changed(call, source, Event::kSet, "spop");
+    save_changed(call, source, KeyspaceEventClass::kSet, "spop");
   }
 }
 
@@ -331,15 +331,16 @@ void sscan(Call& call) {
   }
 }
 
-constexpr Keys kSetFromSets = {1, -1, 1, target_and_sources<1>};
+constexpr KeyPositions kSetFromSets = {1, -1, 1, target_and_sources<1>};
 
 constexpr Command kSetCommands[] = {
     {"sadd", -3, kStoreFast | kBlind, kOneKey, "set", "1.0.0", kLevel1, "Adds members to a set.",
      change_members<&Set::add>},
     {"srem", -3, kWrite | kFast | kBlind, kOneKey, "set", "1.0.0", kLevel1,
      "Removes members from a set.", change_members<&Set::erase>},
-    {"smove", 4, kWrite | kFast, Keys{1, 2, 1, source_and_target<kReadWrite>}.using_reserve(),
-     "set", "1.0.0", kLevel1, "Moves a member to another set.", smove},
+    {"smove", 4, kWrite | kFast,
+     KeyPositions{1, 2, 1, source_and_target<kReadWrite>}.using_reserve(), "set", "1.0.0", kLevel1,
+     "Moves a member to another set.", smove},
     {"spop", -2, kWrite | kFast, kOneKey, "set", "1.0.0", kLevel1,
      "Removes and returns random members of a set.", spop},
     {"srandmember", -2, kReadOnly, kOneKey, "set", "1.0.0", kLevel1,
@@ -366,7 +367,7 @@ constexpr Command kSetCommands[] = {
      store_combined<unite>},
     {"sdiffstore", -3, kStore, kSetFromSets, "set", "1.0.0", kLevel1,
      "Stores the difference of sets.", store_combined<subtract>},
-    {"sintercard", -3, kReadOnly, Keys{.find = keys_of_sintercard}, "set", "7.0.0", kLevel1,
+    {"sintercard", -3, kReadOnly, KeyPositions{.find = keys_of_sintercard}, "set", "7.0.0", kLevel1,
      "Returns the number of members in the intersection of sets.", sintercard},
 };
 

@@ -7,17 +7,17 @@
 #include <string_view>
 #include <vector>
 
-#include "redis/members.h"
+#include "redis/member_collection.h"
 
 namespace quorate::redis::plain {
 
 // Redis keeps a set of up to this many integers sorted (an intset), and applications rely on that.
 inline constexpr uint64_t kOrderedIntegersMax = 512;
 
-class Set : public Members {
+class Set : public MemberCollection {
  public:
   Set(Call& call, std::string_view name, OpenMode open = kAsItIs)
-      : Members(call, name, Type::kSet, open) {}
+      : MemberCollection(call, name, Type::kSet, open) {}
 
   // Both return true if the set has changed.
   bool add(std::string_view member);

@@ -19,9 +19,9 @@ constexpr uint64_t kSortItemBytes = 128;
 
 bool has_star(std::string_view pattern) { return pattern.find('*') != std::string_view::npos; }
 
-class Sort {
+class SortCommand {
  public:
-  explicit Sort(Call& call) : call_(call) {
+  explicit SortCommand(Call& call) : call_(call) {
     for (size_t at = 2; at < call.size(); ++at) {
       if (call.is(at, "asc") || call.is(at, "desc")) {
         descends_ = call.is(at, "desc");
@@ -83,7 +83,7 @@ class Sort {
   // permissions and hash slots could not be checked in advance. Such a pattern is therefore only
   // allowed if the client may read all keys, and this Raft group owns all hash slots.
   [[nodiscard]] std::string_view pattern_at(size_t at) const {
-    const Access& access = call_.session.access;
+    const ClientAccess& access = call_.session.access;
     if (has_star(call_[at]) && !(access.has_all_slots() && access.may(rights::kRead, {}))) {
       Call::fail(
           "ERR " + upper_case(call_[at - 1]) + " option of SORT denied " +
@@ -100,7 +100,7 @@ class Sort {
   // Loads the elements in their natural order, and returns the key's type.
   Type load() {
     call_.count_lookups(1);
-    const Key key = call_.find(call_[1]);
+    const KeyEntry key = call_.find(call_[1]);
     const Type type = key.found ? key.type : Type::kList;
     Call::require(type == Type::kList || type == Type::kSet || type == Type::kSortedSet,
                   kWrongType);
@@ -120,7 +120,7 @@ class Sort {
         add(std::to_string(number));
       }
     }
-    const Members source(call_, call_[1], type);
+    const MemberCollection source(call_, call_[1], type);
     for (CollectionRows::Cursor at = (type == Type::kSet ? source.members : source.order).first();
          at.valid() && items_.size() < source.count; at.next()) {
       add(type == Type::kSet ? member_of(at.name()) : at.name().substr(Score::kBytes));
@@ -143,7 +143,7 @@ class Sort {
     std::string name(has_field ? pattern.substr(0, arrow) : pattern);
     name.replace(star, 1, counted(element));
     call_.count_lookups(1);
-    const Key key = call_.find(call_.address(name), true);
+    const KeyEntry key = call_.find(call_.address(name), true);
     if (!key.found || key.type != (has_field ? Type::kHash : Type::kString)) {
       return std::nullopt;
     }
@@ -204,10 +204,10 @@ class Sort {
     ordered::List list(call_, *target_, Collection::kReplace);
     for (const Item& item : page) {
       for (const std::string_view pattern : gets_) {
-        list.push(ordered::SequenceEnd::kLast, fetch(pattern, item.element).value_or(""));
+        list.push(ordered::SequenceSide::kLast, fetch(pattern, item.element).value_or(""));
       }
     }
-    save_result(call_, list, Event::kList, "sortstore");
+    save_result(call_, list, KeyspaceEventClass::kList, "sortstore");
   }
 
   Call& call_;
@@ -222,10 +222,10 @@ class Sort {
   std::vector<Item> items_;
 };
 
-void sort_key(Call& call) { Sort(call).run(); }
+void sort_key(Call& call) { SortCommand(call).run(); }
 
 // Finds the keys of SORT for the permission check. It must skip the operands of options exactly as
-// the class Sort does, or a client could hide the STORE target from the check.
+// the class SortCommand does, or a client could hide the STORE target from the check.
 void keys_of_sort(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], rights::kRead});
   std::optional<std::string_view> target;
@@ -246,8 +246,8 @@ void keys_of_sort(Arguments arguments, KeyUses& uses) {
 }
 
 constexpr Command kSortCommands[] = {
-    {"sort", -2, kStore | kDangerous, Keys{1, 1, 1, keys_of_sort}, "generic", "1.0.0", kLevel1,
-     "Sorts a list, set or sorted set, and returns or stores the result.", sort_key},
+    {"sort", -2, kStore | kDangerous, KeyPositions{1, 1, 1, keys_of_sort}, "generic", "1.0.0",
+     kLevel1, "Sorts a list, set or sorted set, and returns or stores the result.", sort_key},
     {"sort_ro", -2, kReadOnly | kReadsOtherKeys | kDangerous, kOneKey, "generic", "7.0.0", kLevel1,
      "Returns the sorted elements of a list, set or sorted set.", sort_key},
 };

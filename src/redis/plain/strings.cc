@@ -20,7 +20,7 @@ struct SetOptions {
   Value if_equal = {};
   bool with_old = false;
   bool has_no_time = false;  // KEEPTTL or PERSIST
-  std::optional<Time> time = {};
+  std::optional<ExpiryFormat> time = {};
   size_t time_at = 0;
 };
 
@@ -40,7 +40,7 @@ SetOptions set_options(const Call& call, bool is_set) {
       options.has_no_time = true;
     } else {
       const auto word = std::ranges::find_if(kTimes, [&](auto each) { return call.is(at, each); });
-      const auto form = static_cast<Time>(word - kTimes.begin());
+      const auto form = static_cast<ExpiryFormat>(word - kTimes.begin());
       options.time_at = ++at;
       Call::require(word != kTimes.end() && options.time.value_or(form) == form && at < call.size(),
                     kSyntaxError);
@@ -56,7 +56,7 @@ SetOptions set_options(const Call& call, bool is_set) {
 void set_string(Call& call, std::string_view key, std::string_view value,
                 Stamp expires = Stamp::never()) {
   call.put_string(key, value, expires);
-  call.notify(Event::kString, "set", key);
+  call.notify(KeyspaceEventClass::kString, "set", key);
 }
 
 void get(Call& call) { tell_value(call.reply, value_of(call.find_string(call[1]))); }
@@ -70,7 +70,8 @@ void set(Call& call) {
   }
   const bool compares = options.if_equal.has_value();
   call.count_lookups(options.with_old ? 1 : 0);
-  const Key old = options.with_old || compares ? call.find_string(call[1]) : call.find(call[1]);
+  const KeyEntry old =
+      options.with_old || compares ? call.find_string(call[1]) : call.find(call[1]);
   bool is_refused = options.if_present;
   if (compares) {
     is_refused = value_of(old) != options.if_equal;
@@ -87,7 +88,7 @@ void set(Call& call) {
   if (!is_refused) {
     set_string(call, call[1], call[2], options.has_no_time ? old.expires : expires);
     if (has_time) {
-      call.notify(Event::kGeneric, "expire", call[1]);
+      call.notify(KeyspaceEventClass::kGeneric, "expire", call[1]);
     }
   }
 }
@@ -103,10 +104,10 @@ void delifeq(Call& call) {
   call.reply.integer(value_of(call.find_string(call[1])) == call[2] && delete_key(call, call[1]));
 }
 
-template <Time kForm>
+template <ExpiryFormat kForm>
 void setex(Call& call) {
   set_string(call, call[1], call[3], expiry_at(call, 2, kForm, true));
-  call.notify(Event::kGeneric, "expire", call[1]);
+  call.notify(KeyspaceEventClass::kGeneric, "expire", call[1]);
   call.reply.ok();
 }
 
@@ -125,7 +126,7 @@ void getdel(Call& call) {
 void getex(Call& call) {
   call.count_lookups(1);
   const SetOptions options = set_options(call, false);
-  const Key key = call.find_string(call[1]);
+  const KeyEntry key = call.find_string(call[1]);
   tell_value(call.reply, value_of(key));
   if (key.found && options.time.has_value()) {
     expire_key(call, call[1], expiry_at(call, options.time_at, *options.time, true));
@@ -137,7 +138,7 @@ void getex(Call& call) {
 void mget(Call& call) {
   call.reply.array(call.size() - 1);
   for (const std::string_view name : call.arguments.subspan(1)) {
-    const Key key = call.find(call.address(name), true);
+    const KeyEntry key = call.find(call.address(name), true);
     tell_value(call.reply, key.type == Type::kString ? value_of(key) : Value());
   }
 }
@@ -168,30 +169,30 @@ template <int64_t kSign>
 void incrby(Call& call) {
   const int64_t amount = call.size() == 2 ? 1 : call.integer(2);
   Call::require(kSign > 0 || amount != INT64_MIN, "ERR decrement would overflow");
-  const Key key = call.find_string(call[1]);
+  const KeyEntry key = call.find_string(call[1]);
   const int64_t sum = add_integer(value_of(key), kSign * amount);
   call.put_string(call[1], std::to_string(sum), key.expires);
-  call.notify(Event::kString, "incrby", call[1]);
+  call.notify(KeyspaceEventClass::kString, "incrby", call[1]);
   call.reply.integer(sum);
 }
 
 void incrbyfloat(Call& call) {
-  const Key key = call.find_string(call[1]);
+  const KeyEntry key = call.find_string(call[1]);
   const std::string sum = add_decimal(call, value_of(key), call[2], kNotAFloat);
   call.put_string(call[1], sum, key.expires);
-  call.notify(Event::kString, "incrbyfloat", call[1]);
+  call.notify(KeyspaceEventClass::kString, "incrbyfloat", call[1]);
   call.reply.bulk(sum);
 }
 
 // ---- parts of a value ---------------------------------------------------------------------------
 
-void overwrite_and_reply(Call& call, const Key& key, uint64_t offset, std::string_view part) {
+void overwrite_and_reply(Call& call, const KeyEntry& key, uint64_t offset, std::string_view part) {
   call.reply.integer(static_cast<int64_t>(overwrite(call, key, offset, part)));
-  call.notify(Event::kString, call.command.name, call[1]);
+  call.notify(KeyspaceEventClass::kString, call.command.name, call[1]);
 }
 
 void append(Call& call) {
-  const Key key = call.find_string(call[1]);
+  const KeyEntry key = call.find_string(call[1]);
   overwrite_and_reply(call, key, key.value.size(), call[2]);
 }
 
@@ -258,7 +259,7 @@ std::vector<LcsMatch> common_pieces(Call& call, std::string_view a, std::string_
   return matches;
 }
 
-void tell_matches(Reply& reply, const std::vector<LcsMatch>& matches, bool with_lengths) {
+void tell_matches(ReplyWriter& reply, const std::vector<LcsMatch>& matches, bool with_lengths) {
   reply.array(matches.size());
   for (const LcsMatch& match : matches) {
     reply.array(with_lengths ? 3 : 2);
@@ -275,7 +276,7 @@ void tell_matches(Reply& reply, const std::vector<LcsMatch>& matches, bool with_
 
 void lcs(Call& call) {
   const auto string_at = [&call](size_t at) {
-    const Key key = call.find(call.address(call[at]), true);
+    const KeyEntry key = call.find(call.address(call[at]), true);
     Call::require(key.type == Type::kString, "ERR The specified keys must contain string values");
     call.maybe_yield(key.value.size() / 64);
     return std::string(key.value);
@@ -319,19 +320,19 @@ void lcs(Call& call) {
   call.reply.field("len", common.size());
 }
 
-constexpr Keys kKeysOfPairs = {1, -1, 2};
+constexpr KeyPositions kKeysOfPairs = {1, -1, 2};
 
 constexpr Command kStringCommands[] = {
-    {"set", -3, kStore | kPut, Keys{1, 1, 1, keys_of_set, copied_with_get<3>}, "string", "1.0.0",
-     kLevel1, "Sets the value of a key, optionally with a condition and a TTL.", set},
+    {"set", -3, kStore | kPut, KeyPositions{1, 1, 1, keys_of_set, copied_with_get<3>}, "string",
+     "1.0.0", kLevel1, "Sets the value of a key, optionally with a condition and a TTL.", set},
     {"delifeq", 3, kWrite | kFast, kOneKey.with(nothing_copied), "string", "9.0.0", kLevel1,
      "Deletes a key, only if it has the given value.", delifeq},
     {"setnx", 3, kStoreFast | kBlind, kOneKey, "string", "1.0.0", kLevel1,
      "Sets the value of a key, only if the key does not exist.", mset<true>},
     {"setex", 4, kStore | kBlind, kOneKey.with(nothing_copied), "string", "2.0.0", kLevel1,
-     "Sets the value of a key, with a TTL in seconds.", setex<Time::kEx>},
+     "Sets the value of a key, with a TTL in seconds.", setex<ExpiryFormat::kEx>},
     {"psetex", 4, kStore | kBlind, kOneKey.with(nothing_copied), "string", "2.6.0", kLevel1,
-     "Sets the value of a key, with a TTL in milliseconds.", setex<Time::kPx>},
+     "Sets the value of a key, with a TTL in milliseconds.", setex<ExpiryFormat::kPx>},
     {"get", 2, kReadFast, kOneKey.with(all_copied), "string", "1.0.0", kLevel1,
      "Returns the value of a key.", get},
     {"getset", 3, kStoreFast, kOneKey, "string", "1.0.0", kLevel1,
@@ -366,7 +367,7 @@ constexpr Command kStringCommands[] = {
      "Returns a substring of the value of a key, like GETRANGE.", getrange},
     {"setrange", 4, kStore | kBlind, kOneKey.with(copied_up_to_byte), "string", "2.2.0", kLevel1,
      "Overwrites part of a string, starting at an offset.", setrange},
-    {"lcs", -3, kReadOnly, Keys{1, 2, 1}, "string", "7.0.0", kLevel1,
+    {"lcs", -3, kReadOnly, KeyPositions{1, 2, 1}, "string", "7.0.0", kLevel1,
      "Finds the longest common subsequence of two values.", lcs},
 };
 

@@ -16,7 +16,7 @@ constexpr size_t kErrorWeight = 64;
 
 }  // namespace
 
-void Reply::head(char kind, size_t size) {
+void ReplyWriter::head(char kind, size_t size) {
   char text[24];
   text[0] = kind;
   char* end = std::to_chars(text + 1, text + sizeof(text) - 2, size).ptr;
@@ -25,31 +25,31 @@ void Reply::head(char kind, size_t size) {
   append({text, end});
 }
 
-void Reply::append(std::string_view bytes) {
+void ReplyWriter::append(std::string_view bytes) {
   weight_ += bytes.size();
   out_.append(bytes);
 }
 
-void Reply::return_to(Savepoint mark) {
+void ReplyWriter::return_to(Savepoint mark) {
   out_.resize(mark.bytes);
   weight_ = mark.weight;
 }
 
-void Reply::array_since(Savepoint mark, size_t size) {
+void ReplyWriter::array_since(Savepoint mark, size_t size) {
   const auto end = static_cast<std::ptrdiff_t>(out_.size());
   array(size);
   std::rotate(out_.begin() + static_cast<std::ptrdiff_t>(mark.bytes), out_.begin() + end,
               out_.end());
 }
 
-void Reply::simple(std::string_view text) {
+void ReplyWriter::simple(std::string_view text) {
   out_ += '+';
   append(text);
   append("\r\n");
   ++weight_;
 }
 
-void Reply::error(std::string_view text) {
+void ReplyWriter::error(std::string_view text) {
   weight_ += kErrorWeight;
   out_ += '-';
   const size_t begin = out_.size();
@@ -60,7 +60,7 @@ void Reply::error(std::string_view text) {
   out_.append("\r\n");
 }
 
-void Reply::integer(int64_t value) {
+void ReplyWriter::integer(int64_t value) {
   char text[24];
   text[0] = ':';
   char* end = std::to_chars(text + 1, text + sizeof(text) - 2, value).ptr;
@@ -69,7 +69,7 @@ void Reply::integer(int64_t value) {
   append({text, end});
 }
 
-void Reply::bulk(std::string_view bytes) {
+void ReplyWriter::bulk(std::string_view bytes) {
   weight_ += bytes.size();
   if (!is_full()) {
     head('$', bytes.size());
@@ -78,11 +78,11 @@ void Reply::bulk(std::string_view bytes) {
   }
 }
 
-void Reply::null() { append(protocol_ == kResp3 ? "_\r\n" : "$-1\r\n"); }
+void ReplyWriter::null() { append(protocol_ == kResp3 ? "_\r\n" : "$-1\r\n"); }
 
-void Reply::null_array() { append(protocol_ == kResp3 ? "_\r\n" : "*-1\r\n"); }
+void ReplyWriter::null_array() { append(protocol_ == kResp3 ? "_\r\n" : "*-1\r\n"); }
 
-void Reply::boolean(bool value) {
+void ReplyWriter::boolean(bool value) {
   if (protocol_ == kResp3) {
     append(value ? "#t\r\n" : "#f\r\n");
   } else {
@@ -90,7 +90,7 @@ void Reply::boolean(bool value) {
   }
 }
 
-void Reply::number(std::string_view digits) {
+void ReplyWriter::number(std::string_view digits) {
   if (protocol_ == kResp3) {
     append(",");
     append(digits);
@@ -100,7 +100,7 @@ void Reply::number(std::string_view digits) {
   }
 }
 
-void Reply::verbatim(std::string_view text) {
+void ReplyWriter::verbatim(std::string_view text) {
   if (protocol_ != kResp3) {
     bulk(text);
     return;
@@ -111,7 +111,7 @@ void Reply::verbatim(std::string_view text) {
   append("\r\n");
 }
 
-void Reply::map(size_t pairs) {
+void ReplyWriter::map(size_t pairs) {
   if (protocol_ == kResp3) {
     head('%', pairs);
   } else {
@@ -119,8 +119,8 @@ void Reply::map(size_t pairs) {
   }
 }
 
-void Reply::push(size_t size) { head(protocol_ == kResp3 ? '>' : '*', size); }
+void ReplyWriter::push(size_t size) { head(protocol_ == kResp3 ? '>' : '*', size); }
 
-void Reply::set(size_t size) { head(protocol_ == kResp3 ? '~' : '*', size); }
+void ReplyWriter::set(size_t size) { head(protocol_ == kResp3 ? '~' : '*', size); }
 
 }  // namespace quorate::redis

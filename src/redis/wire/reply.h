@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reply: encodes responses in RESP2 or RESP3. It does no I/O.
+// ReplyWriter: encodes responses in RESP2 or RESP3. It does no I/O.
 //
 // RESP3 types that RESP2 lacks are converted as in Redis: a map becomes an array of twice the size,
 // a null the null bulk string, a boolean an integer, and a double a bulk string. An array or map
@@ -13,11 +13,11 @@
 
 namespace quorate::redis {
 
-class Reply {
+class ReplyWriter {
  public:
   // Appends to `out`. `weight_max` limits the size of the reply (see weight()). Bulk strings beyond
   // the limit are left out, so the caller must check is_full() and discard such a reply.
-  Reply(std::string& out, int protocol, size_t weight_max = SIZE_MAX)
+  ReplyWriter(std::string& out, int protocol, size_t weight_max = SIZE_MAX)
       : out_(out), protocol_(protocol), weight_max_(weight_max) {}
 
   void ok() { simple("OK"); }

@@ -37,7 +37,7 @@ Parser::SizeLimits bounds_of(const ServerOptions& options, bool known) {
 }  // namespace
 
 Connection::Connection(std::shared_ptr<Server::SharedState> shared,
-                       std::unique_ptr<listener::Stream> stream, Origin origin)
+                       std::unique_ptr<listener::Stream> stream, AcceptInfo origin)
     : listener::Connection(shared, std::move(stream), origin),
       shared_(std::move(shared)),
       parser_(bounds_of(shared_->options, true)) {}
@@ -121,7 +121,7 @@ void Connection::fail(const std::string& text) {
   end_requests();
   drop_input();
   session_->on_gone();
-  finish(ticket, [&text](Reply& reply) { reply.error(text); });
+  finish(ticket, [&text](ReplyWriter& reply) { reply.error(text); });
   flush();
 }
 
@@ -135,7 +135,7 @@ void Connection::end() {
 
 // ---- replies ------------------------------------------------------------------------------------
 
-Reply Connection::reply() {
+ReplyWriter Connection::reply() {
   ASSERT(in_flight() == 0, "an immediate reply must not overtake a pending one");
   if (muted_ || skip_ == ReplySkip::kThis) {
     dropped_.clear();
@@ -144,7 +144,7 @@ Reply Connection::reply() {
   return {output().end(), protocol_, limits::kRedisReplyBytesMax};
 }
 
-ReplyTicket Connection::begin(CallStats* stats, size_t expected) {
+ReplyTicket Connection::begin(CommandStats* stats, size_t expected) {
   ASSERT(in_flight() <= slots_.size());
   ASSERT(in_flight() > 0 || is_closed() || (asked_bytes_ == 0 && expected_bytes_ == 0),
          "finished commands must not count against the limits");
@@ -208,7 +208,7 @@ std::string& Connection::place_of(ReplyTicket ticket) {
   return place.bytes;
 }
 
-void Connection::replace_by_error(Reply& reply, Reply::Savepoint start) {
+void Connection::replace_by_error(ReplyWriter& reply, ReplyWriter::Savepoint start) {
   reply.return_to(start);
   reply.error("TOOLARGE the response would have more than 15 MiB; ask for less");
 }
@@ -222,7 +222,7 @@ void Connection::charge_part(size_t bytes) {
   parts_room_ = std::max(parts_room_ - std::min(parts_room_, bytes), kShortPartBytes);
 }
 
-void Connection::report_error(CallStats* stats, std::string_view text) {
+void Connection::report_error(CommandStats* stats, std::string_view text) {
   if (stats != nullptr) {
     ++stats->failed;
   }
@@ -236,7 +236,7 @@ void Connection::note_error(ReplyTicket ticket, std::string_view text) {
 
 void Connection::push_shared(std::shared_ptr<const std::string> bytes) {
   if (is_within_reply()) {
-    push([&bytes](Reply& reply) { reply.out().append(*bytes); });
+    push([&bytes](ReplyWriter& reply) { reply.out().append(*bytes); });
   } else if (is_open()) {
     output().add_shared(std::move(bytes));
     pushed();
@@ -253,7 +253,7 @@ void Connection::finished(ReplyTicket ticket) {
   expected_bytes_ -= slot(ticket).expected;
   asked_bytes_ -= std::exchange(slot(ticket).asked, 0);
   wake();
-  if (const CallStats* const stats = slot(ticket).stats;
+  if (const CommandStats* const stats = slot(ticket).stats;
       stats != nullptr && stats->seconds != nullptr) {
     stats->seconds->record(shared_->woken_at() - slot(ticket).begun);
   }

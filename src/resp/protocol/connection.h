@@ -10,8 +10,8 @@
 // slot until all earlier replies are complete, and then moves to the output. Callbacks may outlive
 // the socket: after close(), replies are dropped.
 //
-// Every Reply that the connection hands out is limited to limits::kRedisReplyBytesMax, and a larger
-// one is replaced by an error. The parts of one reply share that limit. Replies from a state
+// Every ReplyWriter that the connection hands out is limited to limits::kRedisReplyBytesMax, and a
+// larger one is replaced by an error. The parts of one reply share that limit. Replies from a state
 // machine arrive already encoded, and the state machine enforces their limit.
 #pragma once
 
@@ -34,7 +34,7 @@ namespace quorate::resp {
 using ReplyTicket = uint64_t;
 
 // The statistics of one command's calls.
-struct CallStats {
+struct CommandStats {
   Histogram* seconds = nullptr;  // from arrival to reply; may be null
   uint64_t failed = 0;           // calls that were answered with an error
   std::string_view name;         // the name of the command
@@ -43,7 +43,7 @@ struct CallStats {
 class Connection final : public listener::Connection {
  public:
   Connection(std::shared_ptr<Server::SharedState> shared, std::unique_ptr<listener::Stream> stream,
-             Origin origin);
+             AcceptInfo origin);
   ~Connection() override;
   // Must be called before the connection is started.
   void begin_session();
@@ -55,16 +55,16 @@ class Connection final : public listener::Connection {
   // ---- for its session ----------------------------------------------------------------------
   // Returns a writer that puts a reply directly into the output buffer. The caller must check
   // is_full() if the reply can be large. REQUIRES: no command is in flight.
-  [[nodiscard]] Reply reply();
+  [[nodiscard]] ReplyWriter reply();
   // Calls `write` to produce a reply now. The reply is sent after the replies of all commands in
   // flight. `stats` may be null.
   template <class Write>
-  void reply_in_order(CallStats* stats, Write&& write) {
+  void reply_in_order(CommandStats* stats, Write&& write) {
     if (in_flight() > 0) {
       return finish(begin(stats), std::forward<Write>(write));
     }
-    Reply direct = reply();
-    const Reply::Savepoint start = direct.mark();
+    ReplyWriter direct = reply();
+    const ReplyWriter::Savepoint start = direct.mark();
     std::forward<Write>(write)(direct);
     if (direct.is_full()) {
       replace_by_error(direct, start);
@@ -73,7 +73,7 @@ class Connection final : public listener::Connection {
   }
   // If the reply that starts at out[begin] is an error, counts it and reports it to the session.
   // Call this after every use of reply().
-  void report_if_error(CallStats* stats, const std::string& out, size_t begin) {
+  void report_if_error(CommandStats* stats, const std::string& out, size_t begin) {
     if (out.size() > begin && out[begin] == '-') {
       report_error(stats, std::string_view(out).substr(begin + 1));
     }
@@ -81,11 +81,11 @@ class Connection final : public listener::Connection {
   // Reserves the slot of a future reply, and returns its ticket. `stats` may be null. `expected` is
   // the estimated size of the reply. These bytes count as unsent output from now on, so that the
   // connection stops accepting commands before their replies use too much memory.
-  [[nodiscard]] ReplyTicket begin(CallStats* stats, size_t expected = 0);
+  [[nodiscard]] ReplyTicket begin(CommandStats* stats, size_t expected = 0);
   // Reserves a slot that continues the previous reply, such as an element of the reply of EXEC. No
   // push message is sent between the parts of one reply.
   [[nodiscard]] ReplyTicket begin_part();
-  // Completes the reply for a ticket by calling `write` with a Reply. Does nothing if the
+  // Completes the reply for a ticket by calling `write` with a ReplyWriter. Does nothing if the
   // connection is closed or the ticket already has its reply. A second call for a ticket happens
   // when a command is cancelled and then completes anyway.
   template <class Write>
@@ -96,7 +96,7 @@ class Connection final : public listener::Connection {
     std::string& place = place_of(ticket);
     const size_t begin = place.size();
     const bool is_part = slot(ticket).is_part;
-    Reply reply(place, protocol_, is_part ? parts_room_ : limits::kRedisReplyBytesMax);
+    ReplyWriter reply(place, protocol_, is_part ? parts_room_ : limits::kRedisReplyBytesMax);
     std::forward<Write>(write)(reply);
     if (is_part) {
       charge_part(reply.weight());
@@ -117,11 +117,11 @@ class Connection final : public listener::Connection {
   void push(Write&& write) {
     if (is_open() && is_within_reply()) {
       std::string bytes;
-      Reply reply(bytes, protocol_);
+      ReplyWriter reply(bytes, protocol_);
       std::forward<Write>(write)(reply);
-      finish(begin_push(), [&bytes](Reply& place) { place.out().append(bytes); });
+      finish(begin_push(), [&bytes](ReplyWriter& place) { place.out().append(bytes); });
     } else if (is_open()) {
-      Reply reply(output().end(), protocol_);
+      ReplyWriter reply(output().end(), protocol_);
       std::forward<Write>(write)(reply);
       pushed();
     }
@@ -177,7 +177,7 @@ class Connection final : public listener::Connection {
     std::string bytes;
     size_t expected = 0;
     size_t asked = 0;  // the size of the command in bytes
-    CallStats* stats = nullptr;
+    CommandStats* stats = nullptr;
     Instant begun;
     bool done = false;
     bool muted = false;
@@ -205,9 +205,9 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool is_within_reply() { return in_flight() > 0 && slot(head_).is_part; }
   [[nodiscard]] ReplyTicket begin_push();
   [[nodiscard]] std::string& place_of(ReplyTicket ticket);
-  static void replace_by_error(Reply& reply, Reply::Savepoint start);
+  static void replace_by_error(ReplyWriter& reply, ReplyWriter::Savepoint start);
   void charge_part(size_t bytes);
-  void report_error(CallStats* stats, std::string_view text);
+  void report_error(CommandStats* stats, std::string_view text);
   void note_error(ReplyTicket ticket, std::string_view text);
   void finished(ReplyTicket ticket);
   void pushed();

@@ -45,9 +45,9 @@ char escaped(char c) {
 }
 
 // Splits an inline command into words. A closing quote must be the end of its word.
-class WordReader {
+class InlineCommandTokenizer {
  public:
-  explicit WordReader(std::string_view line) : line_(line) {}
+  explicit InlineCommandTokenizer(std::string_view line) : line_(line) {}
 
   bool skip_blanks() {
     while (at_ < line_.size() && is_blank(line_[at_])) {
@@ -332,7 +332,7 @@ Parser::Outcome Parser::next_inline(std::string_view input) {
 
 bool Parser::split_words(std::string_view line) {
   words_.clear();
-  WordReader reader(line);
+  InlineCommandTokenizer reader(line);
   while (reader.skip_blanks()) {
     if (!reader.read(words_.emplace_back())) {
       return false;

@@ -26,7 +26,7 @@
 namespace quorate::resp {
 
 using Arguments = std::span<const std::string_view>;
-using redis::Reply;
+using redis::ReplyWriter;
 
 class Parser {
  public:

@@ -17,19 +17,19 @@ namespace {
 // is incomplete. Each call to the parser gets a fresh copy, which exposes dangling views.
 std::string parsed(std::string_view text, size_t step, Parser::SizeLimits bounds = {}) {
   Parser parser(bounds);
-  std::string said;
+  std::string printed;
   size_t begin = 0;
   size_t end = std::min(step, text.size());
   while (true) {
     const std::string input(text.substr(begin, end - begin));
     const Parser::Outcome outcome = parser.next(input);
     if (outcome == Parser::Outcome::kError) {
-      return said + parser.error();
+      return printed + parser.error();
     }
     if (outcome == Parser::Outcome::kMore) {
       EXPECT_GT(parser.wanted(), input.size());
       if (end == text.size()) {
-        return begin == end ? said : said + "...";
+        return begin == end ? printed : printed + "...";
       }
       end = std::min(end + step, text.size());
       continue;
@@ -39,9 +39,9 @@ std::string parsed(std::string_view text, size_t step, Parser::SizeLimits bounds
     begin += parser.consumed();
     if (outcome == Parser::Outcome::kCommand) {
       for (const std::string_view argument : parser.arguments()) {
-        said.append("[").append(argument).append("]");
+        printed.append("[").append(argument).append("]");
       }
-      said += " ";
+      printed += " ";
     }
   }
 }
@@ -102,7 +102,7 @@ TEST(resp_parser, lines_and_commands_have_size_limits) {
 
 std::string encoded(const std::vector<std::string>& arguments) {
   std::string bytes;
-  Reply writer(bytes, 2);
+  ReplyWriter writer(bytes, 2);
   writer.array(arguments.size());
   for (const std::string& argument : arguments) {
     writer.bulk(argument);
@@ -201,7 +201,7 @@ TEST(resp_parser, integers_are_parsed_as_redis_parses_them) {
 TEST(resp_reply, each_reply_type_is_encoded_in_resp2_and_resp3) {
   for (const int protocol : {2, 3}) {
     std::string out;
-    Reply reply(out, protocol);
+    ReplyWriter reply(out, protocol);
     reply.ok();
     reply.simple("PONG");
     reply.error("ERR two\r\nlines");

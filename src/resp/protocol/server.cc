@@ -12,7 +12,7 @@ namespace {
 
 constexpr Duration kHandshakeTimeout = Duration::seconds(10);
 
-listener::Connections::Limits limits_of(const ServerOptions& options) {
+listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
   const Duration idle =
       options.idle_timeout > Duration() ? options.idle_timeout : options.write_timeout;
   return {.connections_max = options.connections_max,
@@ -30,14 +30,14 @@ listener::Connections::Limits limits_of(const ServerOptions& options) {
 
 Server::SharedState::SharedState(listener::EventLoop loop, const env::Clock& clock,
                                  ServerOptions limit, Metrics* metrics)
-    : listener::Connections(std::move(loop), clock, limits_of(limit)), options(std::move(limit)) {
+    : listener::ConnectionSet(std::move(loop), clock, limits_of(limit)), options(std::move(limit)) {
   if (metrics != nullptr) {
     open_gauge_ = &metrics->gauge("quorate_resp_connections", "Open connections of Redis clients.");
     accepted_total_ = &metrics->counter("quorate_resp_connections_accepted_total",
                                         "Connections of Redis clients that were accepted.");
     refused_total_ = &metrics->counter("quorate_resp_connections_refused_total",
                                        "Connections refused because there were too many.");
-    for (const CodeRow& row : code_table()) {
+    for (const StatusCodeInfo& row : code_table()) {
       if (row.http >= 500 || row.code == Code::kResourceExhausted) {
         Counter& failed = metrics->counter(
             "quorate_resp_failed_total",
@@ -60,7 +60,7 @@ void Server::SharedState::note_error(std::string_view text) {
 }
 
 std::shared_ptr<listener::Connection> Server::SharedState::make(
-    std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) {
+    std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo origin) {
   auto connection = std::make_shared<Connection>(
       std::static_pointer_cast<SharedState>(shared_from_this()), std::move(stream), origin);
   connection->begin_session();

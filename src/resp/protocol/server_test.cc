@@ -43,7 +43,7 @@ class EchoSession final : public Session {
       return AcceptResult::kYes;
     }
     const std::string text = verb == "big" ? std::string(600'000, 'x') : std::string(verb);
-    connection_.finish(connection_.begin(nullptr), [&](Reply& reply) { reply.simple(text); });
+    connection_.finish(connection_.begin(nullptr), [&](ReplyWriter& reply) { reply.simple(text); });
     if (verb == "end") {
       connection_.end();
     }
@@ -79,7 +79,7 @@ class RespServer : public ::testing::Test {
   // The name is passed by value because it may be the key of the entry that is removed.
   void release(std::string name) {
     auto [connection, ticket] = held_.extract(name).mapped();
-    connection->finish(ticket, [&](Reply& reply) { reply.simple(name); });
+    connection->finish(ticket, [&](ReplyWriter& reply) { reply.simple(name); });
   }
   void sweep() {
     for (const std::shared_ptr<Connection>& connection : server_->all()) {
@@ -136,10 +136,10 @@ TEST_F(RespServer, a_long_pipeline_yields_to_other_connections) {
   busy.put(asked);
   other.put("b\r\n");
   loop_.restart();
-  while (other.wire().told.empty()) {
+  while (other.wire().peer_received.empty()) {
     ASSERT_GT(loop_.poll_one(), 0u);
   }
-  EXPECT_LT(busy.wire().told.size(), expected.size() / 4);
+  EXPECT_LT(busy.wire().peer_received.size(), expected.size() / 4);
   EXPECT_EQ(busy.hear(), expected);
 }
 
@@ -375,10 +375,10 @@ TEST_F(RespServer, only_the_first_reply_to_a_command_counts) {
   peer.say("later x\r\nlater y\r\n");
   const auto [connection, ticket] = held_.at("y");
   for (const std::string_view text : {"first", "second"}) {
-    connection->finish(ticket, [text](Reply& reply) { reply.simple(text); });
+    connection->finish(ticket, [text](ReplyWriter& reply) { reply.simple(text); });
   }
   release("x");
-  connection->finish(ticket, [](Reply& reply) { reply.simple("late"); });
+  connection->finish(ticket, [](ReplyWriter& reply) { reply.simple("late"); });
   EXPECT_EQ(peer.hear(), "+x\r\n+first\r\n");
 }
 

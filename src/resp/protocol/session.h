@@ -33,7 +33,7 @@ class Session {
   // Called about once a second while commands are in flight.
   virtual void on_sweep() {}
   // Called for every error reply. `command` is the name of the failed command, or empty if the
-  // reply is not counted in any command's statistics (CallStats). `text` begins with the error
+  // reply is not counted in any command's statistics (CommandStats). `text` begins with the error
   // code.
   virtual void on_error(std::string_view /*command*/, std::string_view /*text*/) {}
   // True if the only command in flight is blocked and may stay so for a long time, for example

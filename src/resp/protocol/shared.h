@@ -8,17 +8,17 @@
 #include <utility>
 #include <vector>
 
-#include "listener/connections.h"
+#include "listener/connection_set.h"
 #include "resp/protocol/server.h"
 
 namespace quorate::resp {
 
-struct Server::SharedState final : listener::Connections {
+struct Server::SharedState final : listener::ConnectionSet {
   SharedState(listener::EventLoop loop, const env::Clock& clock, ServerOptions limit,
               Metrics* metrics);
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
-      std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;
+      std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo origin) override;
   // Counts an error reply in the metrics, if the failure is the cluster's and not the client's.
   void note_error(std::string_view text);
 

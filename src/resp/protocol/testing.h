@@ -30,8 +30,8 @@ class TestClock final : public env::Clock {
 // The state of a fake socket: the bytes in both directions, and how the client (the peer) behaves.
 // It outlives the TestStream, so a test can inspect it after the connection has closed.
 struct FakeSocket {
-  std::string said;  // bytes that the peer has sent and the server has not read
-  std::string told;  // bytes that the peer has received
+  std::string peer_sent;      // bytes that the peer has sent and the server has not read
+  std::string peer_received;  // bytes that the peer has received
   std::string on_the_way;
   size_t writes = 0;
   bool delays = false;    // if true, written bytes stay in on_the_way
@@ -79,10 +79,10 @@ class TestStream final : public listener::Stream {
   // Completes the server's pending read or write, if possible. Call it after changing the state of
   // the fake socket (FakeSocket).
   void pump() {
-    if (read_ && (wire_->closed || wire_->hung_up || !wire_->said.empty())) {
-      const size_t size = std::min(into_.size(), wire_->said.size());
-      std::memcpy(into_.data(), wire_->said.data(), size);
-      wire_->said.erase(0, size);
+    if (read_ && (wire_->closed || wire_->hung_up || !wire_->peer_sent.empty())) {
+      const size_t size = std::min(into_.size(), wire_->peer_sent.size());
+      std::memcpy(into_.data(), wire_->peer_sent.data(), size);
+      wire_->peer_sent.erase(0, size);
       end(read_, size);
     }
     if (written_ && (wire_->closed || wire_->reads)) {
@@ -98,7 +98,7 @@ class TestStream final : public listener::Stream {
 
  private:
   void tell(boost::asio::const_buffer bytes) {
-    (wire_->delays ? wire_->on_the_way : wire_->told)
+    (wire_->delays ? wire_->on_the_way : wire_->peer_received)
         .append(static_cast<const char*>(bytes.data()), bytes.size());
   }
   void end(Done& done, size_t size) {
@@ -134,17 +134,17 @@ class TestPeer {
     return hear();
   }
   void say(std::string_view bytes) {
-    wire_->said.append(bytes);
+    wire_->peer_sent.append(bytes);
     run();
   }
   // Sends bytes without running the server.
   void put(std::string_view bytes) {
-    wire_->said.append(bytes);
+    wire_->peer_sent.append(bytes);
     stream_->pump();
   }
   std::string hear() {
     run();
-    return std::exchange(wire_->told, {});
+    return std::exchange(wire_->peer_received, {});
   }
   void set_reading(bool reads) {
     wire_->reads = reads;
@@ -152,7 +152,7 @@ class TestPeer {
   }
   void set_delaying(bool delays) {
     wire_->delays = delays;
-    wire_->told += std::exchange(wire_->on_the_way, {});
+    wire_->peer_received += std::exchange(wire_->on_the_way, {});
   }
   void take_at_once() { wire_->at_once = true; }
   void hang_up() {

@@ -123,7 +123,7 @@ void ChangeFeed::read(GroupId group) {
   for (const std::unique_ptr<FeedCursor>& follower : followers) {
     after = std::min(after, follower->after);
   }
-  const state::LocalRead here =
+  const state::LocalReadView here =
       kv_.proposer().read_here(group, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
   const kv::State* const state = state::typed<kv::State>(here.machine);
   if (state == nullptr || history_of(*state).begin() > after) {
@@ -191,7 +191,7 @@ void ChangeFeed::ask_leader(GroupId group, Revision after) {
 // Handles the case that the leader no longer has the changes after the revision `after`. Listeners
 // that still need those changes skip ahead to the group's current revision, and will get on_gap().
 void ChangeFeed::skip_lost(GroupId group, Revision after) {
-  const auto on_answer = [this, group, after](const Result<kv::Usage>& usage,
+  const auto on_answer = [this, group, after](const Result<kv::KeyspaceUsage>& usage,
                                               const state::AnswerOrigin&) {
     for (const std::unique_ptr<FeedCursor>& follower : sources_[group].followers) {
       if (usage.ok() && follower->after <= after) {

@@ -9,7 +9,7 @@
 //
 // Invariants:
 //   1. A listener receives the changes of a group in the order of their revisions. Depending on its
-//      FeedContent, a ChangeFeed delivers either key changes (without values) or Pub/Sub messages.
+//      FeedKind, a ChangeFeed delivers either key changes (without values) or Pub/Sub messages.
 //   2. If changes are lost, the listener gets on_gap(), and then the changes after the gap.
 //   3. No callback runs inside a call of the ChangeFeed, and every callback may call the
 //      ChangeFeed.
@@ -37,13 +37,13 @@ class ChangeFeed final : private state::AppliedListener {
     virtual void on_gap(GroupId) = 0;
   };
 
-  enum class FeedContent : uint8_t { kKeys, kMessages };
+  enum class FeedKind : uint8_t { kKeys, kMessages };
 
-  ChangeFeed(Backend& backend, FeedContent content)
+  ChangeFeed(Backend& backend, FeedKind content)
       : kv_(backend.kv),
         clock_(backend.clock),
         timer_(backend.timer),
-        only_messages_(content == FeedContent::kMessages) {}
+        only_messages_(content == FeedKind::kMessages) {}
   ~ChangeFeed() override;
 
   // Subscribes the listener to the group's changes after the revision `after`. A listener that is

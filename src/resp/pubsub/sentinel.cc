@@ -30,8 +30,8 @@ std::string address_of(const NodeView& node) { return node.host + " " + std::to_
 // instead of failing.
 const NodeView* Sentinel::master(const ClusterView& view) {
   const GroupId home = backend_.kv.group_of_slot({}, 0);
-  const auto found = std::ranges::find(view.slots, home, &SlotsView::group);
-  const SlotsView& slots = found == view.slots.end() ? view.slots.front() : *found;
+  const auto found = std::ranges::find(view.slots, home, &SlotRangeView::group);
+  const SlotRangeView& slots = found == view.slots.end() ? view.slots.front() : *found;
   if (!view.reaches_majority(slots)) {
     return nullptr;
   }
@@ -88,7 +88,7 @@ bool is_master_name(Client& client, std::string_view name) {
 }
 
 void write_instance(const ClusterView& view, const NodeView& node, std::string_view name,
-                    std::string_view flags, Reply& reply) {
+                    std::string_view flags, ReplyWriter& reply) {
   reply.map(8);
   reply.field("name", name);
   reply.field("ip", node.host);
@@ -100,7 +100,7 @@ void write_instance(const ClusterView& view, const NodeView& node, std::string_v
   reply.field("quorum", std::to_string(view.nodes.size() / 2 + 1));
 }
 
-void write_master(Client& client, std::string_view name, Reply& reply) {
+void write_master(Client& client, std::string_view name, ReplyWriter& reply) {
   const ClusterView view = client.context().topology.view();
   const NodeView* const node = client.context().sentinel.master(view);
   if (node != nullptr) {
@@ -110,21 +110,21 @@ void write_master(Client& client, std::string_view name, Reply& reply) {
   }
 }
 
-void run_master(Client& client, Arguments arguments, Reply& reply) {
+void run_master(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (!is_master_name(client, arguments[2])) {
     return reply.error(kNoSuchMaster);
   }
   write_master(client, arguments[2], reply);
 }
 
-void run_masters(Client& client, Arguments, Reply& reply) {
+void run_masters(Client& client, Arguments, ReplyWriter& reply) {
   reply.array(client.context().sentinel.names().size());
   for (const std::string& name : client.context().sentinel.names()) {
     write_master(client, name, reply);
   }
 }
 
-void run_master_address(Client& client, Arguments arguments, Reply& reply) {
+void run_master_address(Client& client, Arguments arguments, ReplyWriter& reply) {
   const ClusterView view = client.context().topology.view();
   const NodeView* const node = client.context().sentinel.master(view);
   if (node == nullptr || !is_master_name(client, arguments[2])) {
@@ -140,7 +140,7 @@ void start_sentinels(Client& client, Arguments arguments, ReplyTicket ticket) {
     return target.fail(kNoSuchMaster);
   }
   client.context().topology.ask_for_sentinels([target](const std::vector<NodeView>& others) {
-    target.finish([&](Reply& reply) {
+    target.finish([&](ReplyWriter& reply) {
       const ClusterView view = target.client().context().topology.view();
       reply.array(others.size());
       for (const NodeView& node : others) {
@@ -150,19 +150,19 @@ void start_sentinels(Client& client, Arguments arguments, ReplyTicket ticket) {
   });
 }
 
-void run_replicas(Client& client, Arguments arguments, Reply& reply) {
+void run_replicas(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (!is_master_name(client, arguments[2])) {
     return reply.error(kNoSuchMaster);
   }
   reply.array(0);
 }
 
-void run_sentinel_id(Client& client, Arguments, Reply& reply) {
+void run_sentinel_id(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = client.context().topology.view();
   reply.bulk(node_name(view.cluster_id, view.self));
 }
 
-void run_sentinel_role(Client& client, Arguments, Reply& reply) {
+void run_sentinel_role(Client& client, Arguments, ReplyWriter& reply) {
   reply.array(2);
   reply.bulk("sentinel");
   reply.array(client.context().sentinel.names().size());

@@ -12,7 +12,7 @@
 namespace quorate::resp {
 namespace {
 
-using redis::Subscription;
+using redis::SubscriptionKind;
 
 // A subscriber with more unread output than this is disconnected. It is Redis's default limit.
 constexpr size_t kUnreadBytesMax = 32 * 1024 * 1024;
@@ -34,35 +34,35 @@ constexpr Duration kRenewInterval = Duration::seconds(1);
 
 size_t bytes_of(std::string_view name) { return kSubscriptionBytes + 2 * name.size(); }
 size_t weight_of(std::string_view pattern) { return 1 + pattern.size() / 64; }
-std::string topic_of(Subscription kind, std::string_view name) {
+std::string topic_of(SubscriptionKind kind, std::string_view name) {
   return std::string(1, static_cast<char>(kind)).append(name);
 }
-Subscription kind_of(std::string_view topic) { return static_cast<Subscription>(topic[0]); }
+SubscriptionKind kind_of(std::string_view topic) { return static_cast<SubscriptionKind>(topic[0]); }
 std::string_view name_in(std::string_view topic) { return topic.substr(1); }
 
 // Prefixes `word` with the letter of the subscription kind. For example, "message" becomes
 // "pmessage" for a pattern and "smessage" for a shard channel.
-std::string with_letter(Subscription kind, std::string_view word) {
-  if (kind == Subscription::kChannel) {
+std::string with_letter(SubscriptionKind kind, std::string_view word) {
+  if (kind == SubscriptionKind::kChannel) {
     return std::string(word);
   }
   return topic_of(kind, word);
 }
 
 bool is_for_invalidations(std::string_view topic) {
-  return kind_of(topic) == Subscription::kChannel && name_in(topic) == kInvalidations;
+  return kind_of(topic) == SubscriptionKind::kChannel && name_in(topic) == kInvalidations;
 }
 
 // Returns the entries of this kind in a set or map of topics. A topic is a channel name or a
 // pattern, prefixed with the letter of its kind.
-auto all_of_kind(auto& topics, Subscription kind) {
+auto all_of_kind(auto& topics, SubscriptionKind kind) {
   const char letter = static_cast<char>(kind);
   return std::ranges::subrange(topics.lower_bound(std::string(1, letter)),
                                topics.lower_bound(std::string(1, static_cast<char>(letter + 1))));
 }
 
 void push_bytes(Connection& connection, std::string_view bytes) {
-  connection.push([bytes](Reply& reply) { reply.out().append(bytes); });
+  connection.push([bytes](ReplyWriter& reply) { reply.out().append(bytes); });
 }
 
 }  // namespace
@@ -80,7 +80,7 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
   state_ = state;
   pending_ = std::make_unique<PendingSubscribe>(ticket);
   const bool subscribes = state == State::kSubscribing;
-  Reply reply(pending_->confirmations, connection_.protocol());
+  ReplyWriter reply(pending_->confirmations, connection_.protocol());
   const auto add_confirmation = [&](std::optional<std::string_view> name) {
     reply.push(3);
     reply.bulk(with_letter(kind, subscribes ? "subscribe" : "unsubscribe"));
@@ -107,7 +107,7 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
   return pending_->topics;
 }
 
-Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions) {
+Subscriber::Topics Subscriber::confirm(const SubscriptionRegistrar::Revisions& revisions) {
   ASSERT(state_ != State::kIdle && pending_ != nullptr);
   const bool subscribes = std::exchange(state_, State::kIdle) == State::kSubscribing;
   const std::unique_ptr<PendingSubscribe> pending = std::move(pending_);
@@ -126,7 +126,7 @@ Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions
   send_messages(false);
   push_bytes(connection_, pending->confirmations);
   send_messages(!MUTANT(subscriber_repeats_buffered_messages));
-  connection_.finish(pending->ticket, [](Reply&) {});
+  connection_.finish(pending->ticket, [](ReplyWriter&) {});
   if (subscribes) {
     return {};
   }
@@ -144,7 +144,7 @@ bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& m
   if (connection_.output_bytes() + wanted > kUnreadBytesMax || !connection_.has_room_for(wanted)) {
     return false;
   }
-  const auto write = [&, kind = kind_of(topic)](Reply& reply) {
+  const auto write = [&, kind = kind_of(topic)](ReplyWriter& reply) {
     reply.push(kind == Kind::kPattern ? 4 : 3);
     reply.bulk(with_letter(kind, "message"));
     if (kind == Kind::kPattern) {
@@ -160,7 +160,7 @@ bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& m
   }
   pending_->messages.push_back({group, message.revision, pending_->topics.contains(topic), {}});
   pending_->message_bytes += size;
-  Reply reply(pending_->messages.back().bytes, connection_.protocol());
+  ReplyWriter reply(pending_->messages.back().bytes, connection_.protocol());
   write(reply);
   return true;
 }
@@ -186,7 +186,7 @@ bool Subscribers::is_local(std::string_view topic) const {
   return backend_.is_sentinel || is_for_invalidations(topic);
 }
 
-bool Subscribers::may_subscribe(const ClientScope& scope, std::string_view topic) const {
+bool Subscribers::may_subscribe(const LoginState& scope, std::string_view topic) const {
   const std::string_view name = name_in(topic);
   return is_local(topic) ||
          (kind_of(topic) == Kind::kPattern ? scope.may(rights::kRead, literal_prefix(name))
@@ -263,13 +263,14 @@ void Subscribers::change(Subscriber& subscriber, Subscriber::State state, Kind k
   if (!needs_groups) {
     return confirm(subscriber, {});
   }
-  audiences_[subscriber.keyspace()].subscriptions->when_written(
-      subscriber.while_pending([this, &subscriber](const Subscriptions::Revisions& revisions) {
+  audiences_[subscriber.keyspace()].subscriptions->when_written(subscriber.while_pending(
+      [this, &subscriber](const SubscriptionRegistrar::Revisions& revisions) {
         confirm(subscriber, revisions);
       }));
 }
 
-void Subscribers::confirm(Subscriber& subscriber, const Subscriptions::Revisions& revisions) {
+void Subscribers::confirm(Subscriber& subscriber,
+                          const SubscriptionRegistrar::Revisions& revisions) {
   for (const std::string& topic : subscriber.confirm(revisions)) {
     remove_from_topic(subscriber, topic);
   }
@@ -341,7 +342,7 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
     // the cluster. Mix in the node's id, because nodes that start at about the same time may draw
     // the same random numbers.
     const uint64_t listener = mix64(backend_.random() + topology_.view().self.value());
-    audience.subscriptions = std::make_unique<Subscriptions>(
+    audience.subscriptions = std::make_unique<SubscriptionRegistrar>(
         backend_, feed_, keyspace, listener,
         [this, &audience](GroupId group, const kv::Change& message) {
           deliver(audience, group, message);
@@ -433,7 +434,7 @@ void Subscribers::tick() {
 void Subscribers::renew_audiences() {
   std::vector<kv::KeyspaceId> ended;
   for (auto& [keyspace, audience] : audiences_) {
-    Subscriptions* const subscriptions = audience.subscriptions.get();
+    SubscriptionRegistrar* const subscriptions = audience.subscriptions.get();
     if (subscriptions != nullptr) {
       subscriptions->renew();
     }
@@ -463,7 +464,7 @@ void Subscribers::check_members() {
     if (backend_.gate == nullptr) {
       continue;
     }
-    ClientScope& scope = subscriber->scope();
+    LoginState& scope = subscriber->scope();
     scope.recheck();
     const auto is_allowed = [&](const std::string& topic) { return may_subscribe(scope, topic); };
     if (scope.is_anonymous() || scope.keyspace() != subscriber->keyspace() ||
@@ -508,7 +509,7 @@ void Subscribers::stop(UniqueFunction<void()> done) {
 
 namespace {
 
-template <Subscription kKind>
+template <SubscriptionKind kKind>
 void start_subscribe(Client& client, Arguments arguments, ReplyTicket ticket) {
   Context& context = client.context();
   const Arguments names = arguments.subspan(1);
@@ -530,7 +531,7 @@ void start_subscribe(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
 }
 
-template <Subscription kKind>
+template <SubscriptionKind kKind>
 void start_unsubscribe(Client& client, Arguments arguments, ReplyTicket ticket) {
   client.context().subscribers.unsubscribe(client.subscriber(), kKind, arguments.subspan(1),
                                            ticket);
@@ -540,17 +541,18 @@ constexpr uint32_t kSubscribes = kAnyTime | kNoMulti | kInPushMode;
 
 constexpr CommandSpec kSubscriberCommands[] = {
     {"subscribe", -2, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Subscribes to channels.",
-     start_subscribe<Subscription::kChannel>},
+     start_subscribe<SubscriptionKind::kChannel>},
     {"psubscribe", -2, kSubscribes, 0, 0, 0, "pubsub", "2.0.0",
-     "Subscribes to the channels that match patterns.", start_subscribe<Subscription::kPattern>},
+     "Subscribes to the channels that match patterns.",
+     start_subscribe<SubscriptionKind::kPattern>},
     {"ssubscribe", -2, kSubscribes, 1, -1, 1, "pubsub", "7.0.0", "Subscribes to shard channels.",
-     start_subscribe<Subscription::kShard>},
+     start_subscribe<SubscriptionKind::kShard>},
     {"unsubscribe", -1, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Unsubscribes from channels.",
-     start_unsubscribe<Subscription::kChannel>},
+     start_unsubscribe<SubscriptionKind::kChannel>},
     {"punsubscribe", -1, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Unsubscribes from patterns.",
-     start_unsubscribe<Subscription::kPattern>},
+     start_unsubscribe<SubscriptionKind::kPattern>},
     {"sunsubscribe", -1, kSubscribes, 1, -1, 1, "pubsub", "7.0.0",
-     "Unsubscribes from shard channels.", start_unsubscribe<Subscription::kShard>},
+     "Unsubscribes from shard channels.", start_unsubscribe<SubscriptionKind::kShard>},
 };
 
 }  // namespace

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Subscriber: the subscriptions of one connection. Subscribers: those of the whole node, indexed by
 // topic. A topic is a channel name or a pattern, prefixed with one letter for the kind of
-// subscription (redis::Subscription).
+// subscription (redis::SubscriptionKind).
 //
 // Each Raft group applies a SUBSCRIBE and its UNSUBSCRIBE at some revision. The client receives
 // exactly the messages between those two revisions, so the receiver count that PUBLISH returns is
@@ -31,7 +31,7 @@
 #include "redis/messages.h"
 #include "resp/backend.h"
 #include "resp/protocol/connection.h"
-#include "resp/pubsub/subscriptions.h"
+#include "resp/pubsub/subscription_registrar.h"
 #include "resp/scope.h"
 #include "resp/topology.h"
 
@@ -43,11 +43,11 @@ inline constexpr std::string_view kInvalidations = "__redis__:invalidate";
 
 class Subscriber {
  public:
-  using Kind = redis::Subscription;
+  using Kind = redis::SubscriptionKind;
   using Topics = std::set<std::string, std::less<>>;
   enum class State : uint8_t { kIdle, kSubscribing, kUnsubscribing };
 
-  Subscriber(Connection& connection, ClientScope& scope) : connection_(connection), scope_(scope) {}
+  Subscriber(Connection& connection, LoginState& scope) : connection_(connection), scope_(scope) {}
 
   // Starts a SUBSCRIBE or UNSUBSCRIBE, as `state` says, and returns the topics that it adds or
   // removes. REQUIRES: state() is kIdle.
@@ -55,7 +55,7 @@ class Subscriber {
   // Completes the pending SUBSCRIBE or UNSUBSCRIBE, and returns the topics that it has removed.
   // `revisions` says when each group applied the command. The client receives the buffered messages
   // from before the command, then the confirmations, then the later messages.
-  Topics confirm(const Subscriptions::Revisions& revisions);
+  Topics confirm(const SubscriptionRegistrar::Revisions& revisions);
   // Sends or buffers a message. Returns false if the client has too many unread messages.
   [[nodiscard]] bool send(std::string_view topic, GroupId group, const kv::Change& message);
   // Forgets all topics and the pending command.
@@ -79,7 +79,7 @@ class Subscriber {
   // The keyspace that the connection's subscriptions belong to.
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   [[nodiscard]] Connection& connection() const { return connection_; }
-  [[nodiscard]] ClientScope& scope() const { return scope_; }
+  [[nodiscard]] LoginState& scope() const { return scope_; }
 
  private:
   struct BufferedMessage {
@@ -98,7 +98,7 @@ class Subscriber {
   };
 
   Connection& connection_;
-  ClientScope& scope_;
+  LoginState& scope_;
   State state_ = State::kIdle;
   kv::KeyspaceId keyspace_;
   Topics topics_;
@@ -108,7 +108,7 @@ class Subscriber {
 
 class Subscribers {
  public:
-  using Kind = redis::Subscription;
+  using Kind = redis::SubscriptionKind;
 
   Subscribers(Backend& backend, Topology& topology) : backend_(backend), topology_(topology) {}
 
@@ -129,7 +129,7 @@ class Subscribers {
   // when the groups have answered or timed out.
   void stop(UniqueFunction<void()> done);
 
-  [[nodiscard]] bool may_subscribe(const ClientScope& scope, std::string_view topic) const;
+  [[nodiscard]] bool may_subscribe(const LoginState& scope, std::string_view topic) const;
   // The number of distinct channels or patterns on this node.
   [[nodiscard]] size_t topics(Kind kind) const;
   [[nodiscard]] size_t clients() const { return members_.size(); }
@@ -149,14 +149,14 @@ class Subscribers {
     std::map<std::string, Topic, std::less<>> topics;
     // Keeps the groups informed of this node's subscriptions. Null until a client subscribes to a
     // channel that is not local to the node.
-    std::unique_ptr<Subscriptions> subscriptions;
+    std::unique_ptr<SubscriptionRegistrar> subscriptions;
   };
 
   // True if only this node publishes on the topic: Sentinel events and tracking invalidations.
   [[nodiscard]] bool is_local(std::string_view topic) const;
   void change(Subscriber& subscriber, Subscriber::State state, Kind kind, Arguments names,
               ReplyTicket ticket);
-  void confirm(Subscriber& subscriber, const Subscriptions::Revisions& revisions);
+  void confirm(Subscriber& subscriber, const SubscriptionRegistrar::Revisions& revisions);
   void add_to_topic(Subscriber& subscriber, const std::string& topic);
   void remove_from_topic(Subscriber& subscriber, const std::string& topic);
   bool update_count(kv::KeyspaceId keyspace, const std::string& topic, bool is_increase);
@@ -170,7 +170,7 @@ class Subscribers {
 
   Backend& backend_;
   Topology& topology_;
-  ChangeFeed feed_{backend_, ChangeFeed::FeedContent::kMessages};
+  ChangeFeed feed_{backend_, ChangeFeed::FeedKind::kMessages};
   std::map<kv::KeyspaceId, KeyspaceSubscribers>
       audiences_;  // only close_audience() removes entries
   Members members_;

@@ -14,7 +14,7 @@ class SubscriberTest : public ::testing::Test {
  protected:
   size_t begin(SubscriberState state, std::vector<std::string_view> channels) {
     const ReplyTicket ticket = client_.connection().begin(nullptr);
-    return subscriber_.begin(state, redis::Subscription::kChannel, channels, ticket).size();
+    return subscriber_.begin(state, redis::SubscriptionKind::kChannel, channels, ticket).size();
   }
   bool send(const std::string& channel, uint64_t revision, std::string_view text) {
     return subscriber_.send("c" + channel, kGroup,
@@ -103,7 +103,7 @@ TEST(subscribers, message_delivery_yields_to_the_event_loop_after_a_slow_subscri
   Harness rig;
   rig.ask("SUBSCRIBE x");
   rig.run();
-  ChangeFeed feed(rig.context(), ChangeFeed::FeedContent::kMessages);
+  ChangeFeed feed(rig.context(), ChangeFeed::FeedKind::kMessages);
   SlowListener listener(rig.clock);
   rig.ask("PUBLISH x 1\r\nPUBLISH x 2\r\nPUBLISH x 3", "b");
   feed.follow(rig.groups.group_of_slot(slot_of("x")), {}, listener);

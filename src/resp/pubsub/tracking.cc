@@ -24,7 +24,7 @@ constexpr Duration kTrackingTick = Duration::seconds(1);
 
 // Sends one invalidation message. If `keys` is null, it invalidates all keys.
 void push_invalidation(Connection& target, const std::set<std::string>* keys) {
-  target.push([&](Reply& reply) {
+  target.push([&](ReplyWriter& reply) {
     if (reply.protocol() == 3) {
       reply.push(2);
       reply.bulk("invalidate");
@@ -44,14 +44,14 @@ void push_invalidation(Connection& target, const std::set<std::string>* keys) {
 
 }  // namespace
 
-// ---- Tracker ------------------------------------------------------------------------------------
+// ---- ClientTrackingState ------------------------------------------------------------------------
 
-void Tracker::set_options(Options options) {
+void ClientTrackingState::set_options(Options options) {
   options_ = std::move(options);
   has_lost_target_ = false;
 }
 
-void Tracker::set_caching(uint64_t command) {
+void ClientTrackingState::set_caching(uint64_t command) {
   caching_at_ = command;
   cached_at_.reset();
 }
@@ -59,7 +59,7 @@ void Tracker::set_caching(uint64_t command) {
 // CLIENT CACHING applies to the next command. If other commands came between CLIENT CACHING and the
 // read, the client's intent is unclear. Tracking too much is harmless, so such a read is tracked in
 // both OPTIN and OPTOUT mode.
-bool Tracker::tracks(uint64_t command) {
+bool ClientTrackingState::tracks(uint64_t command) {
   if (caching_at_.has_value() && !cached_at_.has_value()) {
     cached_at_ = command;
   }
@@ -69,7 +69,7 @@ bool Tracker::tracks(uint64_t command) {
   return options_.mode != Mode::kOptOut || !is_caching(command);
 }
 
-void Tracker::invalidate(const std::string& message, std::string_view key) {
+void ClientTrackingState::invalidate(const std::string& message, std::string_view key) {
   if (!fresh_.is_all && fresh_.keys[message].emplace(key).second) {
     fresh_.bytes += kTrackedBytes + key.size();
   }
@@ -82,8 +82,8 @@ void Tracker::invalidate(const std::string& message, std::string_view key) {
 // An expiry always causes an invalidation, even with NOLOOP, which hides the client's own changes.
 // The client's write may have removed the expired key as a side effect, but the client does not
 // know that.
-bool Tracker::invalidate_change(const std::string& message, GroupId group,
-                                const kv::Change& change) {
+bool ClientTrackingState::invalidate_change(const std::string& message, GroupId group,
+                                            const kv::Change& change) {
   const bool may_be_own = options_.is_noloop && change.kind != kv::Change::Kind::kExpire;
   if (may_be_own && has_written(group, change.revision)) {
     return false;
@@ -101,20 +101,20 @@ bool Tracker::invalidate_change(const std::string& message, GroupId group,
   return false;
 }
 
-void Tracker::note_write(const Backend::WrittenRevisions& write) {
+void ClientTrackingState::note_write(const Backend::WrittenRevisions& write) {
   if (options_.is_noloop) {
     writes_.push_front(write);
     writes_.resize(std::min(writes_.size(), kOwnWritesMax));
   }
 }
 
-bool Tracker::has_written(GroupId group, Revision revision) const {
+bool ClientTrackingState::has_written(GroupId group, Revision revision) const {
   return std::ranges::any_of(writes_, [&](const Backend::WrittenRevisions& write) {
     return write.group == group && write.first <= revision && revision <= write.last;
   });
 }
 
-void Tracker::invalidate_all() {
+void ClientTrackingState::invalidate_all() {
   fresh_ = {.is_all = true};
   state_ = std::max(state_, State::kPending);
 }
@@ -124,7 +124,7 @@ void Tracker::invalidate_all() {
 // collect in fresh_, so that steady traffic cannot delay that batch forever. The batch does not
 // wait for a blocked command such as BLPOP: all earlier replies have been written, and the command
 // has not read its keys yet.
-void Tracker::flush(const Subscribers& subscribers, env::Timer& timer) {
+void ClientTrackingState::flush(const Subscribers& subscribers, env::Timer& timer) {
   const auto [first, end] = connection_.open_tickets();
   ASSERT(waits_until_ <= end, "invariant 2: invalidations wait only for earlier replies");
   ASSERT(fresh_.bytes <= kInvalidationBytesMax, "invariant 3: too many keys invalidate all keys");
@@ -143,7 +143,7 @@ void Tracker::flush(const Subscribers& subscribers, env::Timer& timer) {
   state_ = State::kIdle;
 }
 
-bool Tracker::resume() {
+bool ClientTrackingState::resume() {
   if (state_ != State::kAwaitingReply) {
     return false;
   }
@@ -152,7 +152,8 @@ bool Tracker::resume() {
   return true;
 }
 
-void Tracker::send(Invalidations invalidations, const Subscribers& subscribers, env::Timer& timer) {
+void ClientTrackingState::send(Invalidations invalidations, const Subscribers& subscribers,
+                               env::Timer& timer) {
   ASSERT(!invalidations.is_all || (invalidations.keys.empty() && invalidations.undecided.empty()));
   for (DeferredInvalidation& change : invalidations.undecided) {
     if (!has_written(change.group, change.revision)) {
@@ -163,7 +164,7 @@ void Tracker::send(Invalidations invalidations, const Subscribers& subscribers, 
   const auto target = redirect == 0 ? connection_.shared_from_this() : options_.target.lock();
   if (target == nullptr || !target->is_open()) {
     if (!std::exchange(has_lost_target_, true) && connection_.protocol() == 3) {
-      connection_.push([redirect](Reply& reply) {
+      connection_.push([redirect](ReplyWriter& reply) {
         reply.push(2);
         reply.field("tracking-redir-broken", redirect);
       });
@@ -175,7 +176,7 @@ void Tracker::send(Invalidations invalidations, const Subscribers& subscribers, 
   }
   if (target->output_bytes() > kTrackerOutputBytesMax) {
     // The receiver is not reading its invalidations, so disconnect it. Do that later, because
-    // closing the connection now could destroy this Tracker.
+    // closing the connection now could destroy this ClientTrackingState.
     return timer.defer([target] { target->close(); });
   }
   if (invalidations.is_all) {
@@ -186,14 +187,14 @@ void Tracker::send(Invalidations invalidations, const Subscribers& subscribers, 
   }
 }
 
-// ---- Tracking: clients --------------------------------------------------------------------------
+// ---- TrackingTable: clients ---------------------------------------------------------------------
 
-void Tracking::start(Connection& connection, ClientScope& scope, Tracker::Options options,
-                     ClientScope::Done done) {
+void TrackingTable::start(Connection& connection, LoginState& scope,
+                          ClientTrackingState::Options options, LoginState::Done done) {
   struct FanOut {
     std::shared_ptr<Connection> connection;
-    Tracker::Options options;
-    ClientScope::Done done;
+    ClientTrackingState::Options options;
+    LoginState::Done done;
     size_t groups_left;
     Status status = {};
   };
@@ -214,8 +215,8 @@ void Tracking::start(Connection& connection, ClientScope& scope, Tracker::Option
   ++starting_;
   // Ask each group's leader for its current revision, and follow the changes from there on.
   for (const GroupId group : groups) {
-    const auto on_usage = [this, fan_out, on_group_done, group](const Result<kv::Usage>& usage,
-                                                                const state::AnswerOrigin&) {
+    const auto on_usage = [this, fan_out, on_group_done, group](
+                              const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
       if (!usage.ok()) {
         fan_out->status = usage.status();
         return on_group_done();
@@ -230,15 +231,17 @@ void Tracking::start(Connection& connection, ClientScope& scope, Tracker::Option
   }
 }
 
-void Tracking::add(Connection& connection, ClientScope& scope, Tracker::Options options) {
-  if (options.mode == Tracker::Mode::kBroadcast) {
+void TrackingTable::add(Connection& connection, LoginState& scope,
+                        ClientTrackingState::Options options) {
+  if (options.mode == ClientTrackingState::Mode::kBroadcast) {
     broadcast_.insert(connection.id());
   }
-  Tracker& tracker = trackers_.try_emplace(connection.id(), connection, scope).first->second;
+  ClientTrackingState& tracker =
+      trackers_.try_emplace(connection.id(), connection, scope).first->second;
   tracker.set_options(std::move(options));
 }
 
-void Tracking::stop(uint64_t connection) {
+void TrackingTable::stop(uint64_t connection) {
   broadcast_.erase(connection);
   if (trackers_.erase(connection) > 0 && trackers_.empty()) {
     on_gap({});  // clears the table of tracked keys
@@ -248,7 +251,7 @@ void Tracking::stop(uint64_t connection) {
 // Runs periodically. An idle client still receives invalidations, so this function rechecks the
 // clients' access rights. It also stops following the groups' changes when no tracking client is
 // left.
-void Tracking::tick() {
+void TrackingTable::tick() {
   has_timer_ = !trackers_.empty() || starting_ > 0;
   if (has_timer_) {
     for (const auto& [id, tracker] : trackers_) {
@@ -266,7 +269,7 @@ void Tracking::tick() {
   }
 }
 
-Tracker* Tracking::find(uint64_t connection) {
+ClientTrackingState* TrackingTable::find(uint64_t connection) {
   const auto found = trackers_.find(connection);
   if (found == trackers_.end()) {
     return nullptr;
@@ -274,7 +277,7 @@ Tracker* Tracking::find(uint64_t connection) {
   return &found->second;
 }
 
-Tracking::Stats Tracking::stats() const {
+TrackingTable::Stats TrackingTable::stats() const {
   Stats stats{trackers_.size(), readers_.size(), items_};
   for (const uint64_t id : broadcast_) {
     stats.prefixes += trackers_.at(id).options().prefixes.size();
@@ -282,22 +285,22 @@ Tracking::Stats Tracking::stats() const {
   return stats;
 }
 
-// ---- Tracking: keys -----------------------------------------------------------------------------
+// ---- TrackingTable: keys ------------------------------------------------------------------------
 
-void Tracking::before_read(uint64_t connection, uint64_t command, const redis::KeyUses& uses) {
-  Tracker* const tracker = find(connection);
+void TrackingTable::before_read(uint64_t connection, uint64_t command, const redis::KeyUses& uses) {
+  ClientTrackingState* const tracker = find(connection);
   if (tracker == nullptr || !tracker->tracks(command)) {
     return;
   }
   ASSERT(!followed_.empty(), "invariant 1: the change feed must run before a key is read");
-  const ClientScope& scope = tracker->scope();
+  const LoginState& scope = tracker->scope();
   for (const redis::KeyUse& use : uses) {
     if (scope.keyspace() != tracker->keyspace()) {
       // The client has switched to another keyspace since it turned tracking on. Changes there are
       // not followed, so invalidate the key at once to keep the client from caching it.
       tracker->invalidate("", use.key);
       flush_soon(connection);
-    } else if (tracker->options().mode != Tracker::Mode::kBroadcast &&
+    } else if (tracker->options().mode != ClientTrackingState::Mode::kBroadcast &&
                scope.may(rights::kRead, use.key)) {
       std::set<uint64_t>& readers = readers_[{scope.keyspace(), std::string(use.key)}];
       if (readers.empty()) {
@@ -311,13 +314,13 @@ void Tracking::before_read(uint64_t connection, uint64_t command, const redis::K
   set_keys_max(keys_max_);
 }
 
-void Tracking::note_write(uint64_t connection, const Backend::WrittenRevisions& write) {
-  if (Tracker* const tracker = find(connection)) {
+void TrackingTable::note_write(uint64_t connection, const Backend::WrittenRevisions& write) {
+  if (ClientTrackingState* const tracker = find(connection)) {
     tracker->note_write(write);
   }
 }
 
-void Tracking::set_keys_max(size_t count) {
+void TrackingTable::set_keys_max(size_t count) {
   keys_max_ = count;
   while ((count > 0 && readers_.size() > count) ||
          key_bytes_ + items_ * kTrackedBytes > kTrackedBytesMax) {
@@ -326,7 +329,7 @@ void Tracking::set_keys_max(size_t count) {
   }
 }
 
-void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
+void TrackingTable::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
   if (change.kind > kv::Change::Kind::kTouch) {
     return;
   }
@@ -337,7 +340,7 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
     invalidate(entry, group, &change);
   }
   for (const uint64_t id : broadcast_) {
-    Tracker& tracker = trackers_.at(id);
+    ClientTrackingState& tracker = trackers_.at(id);
     // A client's prefixes do not overlap, so the only one that can match is the last prefix that
     // sorts at or before the key.
     const auto& prefixes = tracker.options().prefixes;
@@ -357,7 +360,7 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
   }
 }
 
-void Tracking::on_gap(GroupId) {
+void TrackingTable::on_gap(GroupId) {
   readers_.clear();
   items_ = key_bytes_ = 0;
   for (auto& [id, tracker] : trackers_) {
@@ -366,11 +369,11 @@ void Tracking::on_gap(GroupId) {
   }
 }
 
-void Tracking::invalidate(Readers::iterator entry, GroupId group, const kv::Change* change) {
+void TrackingTable::invalidate(Readers::iterator entry, GroupId group, const kv::Change* change) {
   const std::string& key = entry->first.second;
   ASSERT(items_ >= entry->second.size() && key_bytes_ >= kTrackedBytes + key.size());
   items_ -= std::erase_if(entry->second, [&](uint64_t id) {
-    Tracker* const tracker = find(id);
+    ClientTrackingState* const tracker = find(id);
     if (tracker == nullptr || broadcast_.contains(id)) {
       return true;
     }
@@ -391,31 +394,32 @@ void Tracking::invalidate(Readers::iterator entry, GroupId group, const kv::Chan
   }
 }
 
-// ---- Tracking: sending --------------------------------------------------------------------------
+// ---- TrackingTable: sending ---------------------------------------------------------------------
 
-void Tracking::flush_soon(uint64_t connection) {
+void TrackingTable::flush_soon(uint64_t connection) {
   if (due_.empty()) {
     backend_.timer.defer(lifetime_.guard([this] { flush(); }));
   }
   due_.insert(connection);
 }
 
-void Tracking::flush() {
+void TrackingTable::flush() {
   for (const uint64_t id : std::exchange(due_, {})) {
-    Tracker* const tracker = find(id);
+    ClientTrackingState* const tracker = find(id);
     if (tracker == nullptr || !tracker->connection().is_open()) {
       continue;
     }
-    const Tracker::State before = tracker->state();
+    const ClientTrackingState::State before = tracker->state();
     tracker->flush(subscribers_, backend_.timer);
-    if (tracker->state() == Tracker::State::kAwaitingReply && before != tracker->state()) {
+    if (tracker->state() == ClientTrackingState::State::kAwaitingReply &&
+        before != tracker->state()) {
       tracker->connection().notify_on_progress(lifetime_.guard([this, id] { resume(id); }));
     }
   }
 }
 
-void Tracking::resume(uint64_t connection) {
-  Tracker* const tracker = find(connection);
+void TrackingTable::resume(uint64_t connection) {
+  ClientTrackingState* const tracker = find(connection);
   if (tracker != nullptr && tracker->resume()) {
     flush_soon(connection);
   }

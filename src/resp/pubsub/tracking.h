@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// CLIENT TRACKING. Tracking: finds the clients of this node that may have cached a changed key.
-// Tracker: sends the invalidations to one of them.
+// CLIENT TRACKING. TrackingTable: finds the clients of this node that may have cached a changed
+// key. ClientTrackingState: sends the invalidations to one of them.
 //
 // Invariants:
 //   1. No change is missed. A key is registered before it is read, and the change feed already
@@ -12,7 +12,7 @@
 //   4. With NOLOOP, a key stays registered after a change that may be the client's own. The reason
 //      is that a follower may see the change late, when the client has cached the key again.
 //
-// The states of a Tracker:
+// The states of a ClientTrackingState:
 //
 //           invalidate()                flush(): replies are in flight
 //   kIdle  ------------->  kPending  ----------------------------------->  kAwaitingReply
@@ -40,7 +40,7 @@
 
 namespace quorate::resp {
 
-class Tracker {
+class ClientTrackingState {
  public:
   enum class State : uint8_t { kIdle, kPending, kAwaitingReply };
   enum class Mode : uint8_t { kAll, kOptIn, kOptOut, kBroadcast };
@@ -52,7 +52,7 @@ class Tracker {
     bool is_noloop = false;  // the client's own writes cause no invalidation
   };
 
-  Tracker(Connection& connection, ClientScope& scope)
+  ClientTrackingState(Connection& connection, LoginState& scope)
       : connection_(connection),
         scope_(scope),
         keyspace_(scope.keyspace()),
@@ -98,7 +98,7 @@ class Tracker {
   // The keyspace in which tracking was turned on.
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   [[nodiscard]] Connection& connection() const { return connection_; }
-  [[nodiscard]] ClientScope& scope() const { return scope_; }
+  [[nodiscard]] LoginState& scope() const { return scope_; }
 
  private:
   // A change that arrived while a NOLOOP client had commands in flight. The results of those
@@ -122,9 +122,9 @@ class Tracker {
   void send(Invalidations invalidations, const Subscribers& subscribers, env::Timer& timer);
 
   Connection& connection_;
-  ClientScope& scope_;
+  LoginState& scope_;
   const kv::KeyspaceId keyspace_;
-  const uint64_t revocations_;  // ClientScope::revocations() when tracking began
+  const uint64_t revocations_;  // LoginState::revocations() when tracking began
   Options options_;
   State state_ = State::kIdle;
   bool has_lost_target_ = false;
@@ -138,7 +138,7 @@ class Tracker {
   std::deque<Backend::WrittenRevisions> writes_;  // with NOLOOP: the client's latest writes
 };
 
-class Tracking final : private ChangeFeed::Listener {
+class TrackingTable final : private ChangeFeed::Listener {
  public:
   struct Stats {
     size_t clients = 0;
@@ -147,13 +147,13 @@ class Tracking final : private ChangeFeed::Listener {
     size_t prefixes = 0;
   };
 
-  Tracking(Backend& backend, ChangeFeed& feed, const Subscribers& subscribers)
+  TrackingTable(Backend& backend, ChangeFeed& feed, const Subscribers& subscribers)
       : backend_(backend), feed_(feed), subscribers_(subscribers) {}
 
   // Turns tracking on or replaces its options. This takes effect once this node receives the key
   // changes of all groups of the keyspace, so that none is missed. `connection` must own `scope`.
-  void start(Connection& connection, ClientScope& scope, Tracker::Options options,
-             ClientScope::Done done);
+  void start(Connection& connection, LoginState& scope, ClientTrackingState::Options options,
+             LoginState::Done done);
   // Turns tracking off. Must be called before a connection is destroyed.
   void stop(uint64_t connection);
   // Registers the keys of a read if the connection tracks them. The caller must reserve the slot
@@ -170,7 +170,7 @@ class Tracking final : private ChangeFeed::Listener {
 
   [[nodiscard]] bool empty() const { return trackers_.empty(); }
   // Returns null if CLIENT TRACKING is off for the connection.
-  [[nodiscard]] Tracker* find(uint64_t connection);
+  [[nodiscard]] ClientTrackingState* find(uint64_t connection);
   [[nodiscard]] size_t keys_max() const { return keys_max_; }
   [[nodiscard]] Stats stats() const;
 
@@ -180,7 +180,7 @@ class Tracking final : private ChangeFeed::Listener {
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
-  void add(Connection& connection, ClientScope& scope, Tracker::Options options);
+  void add(Connection& connection, LoginState& scope, ClientTrackingState::Options options);
   // Invalidates a tracked key for the clients that have read it. `change` is null if the key has
   // not changed, but is being evicted from the tracking table.
   void invalidate(Readers::iterator entry, GroupId group = {}, const kv::Change* change = nullptr);
@@ -191,8 +191,8 @@ class Tracking final : private ChangeFeed::Listener {
   Backend& backend_;
   ChangeFeed& feed_;
   const Subscribers& subscribers_;
-  std::map<uint64_t, Tracker> trackers_;  // by the id of the connection
-  std::set<uint64_t> broadcast_;          // trackers in Mode::kBroadcast
+  std::map<uint64_t, ClientTrackingState> trackers_;  // by the id of the connection
+  std::set<uint64_t> broadcast_;                      // trackers in Mode::kBroadcast
   std::set<uint64_t> due_;  // the trackers with invalidations to send; flush() is scheduled
   Readers readers_;
   size_t items_ = 0;

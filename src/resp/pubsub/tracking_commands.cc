@@ -9,7 +9,7 @@
 namespace quorate::resp {
 namespace {
 
-using Mode = Tracker::Mode;
+using Mode = ClientTrackingState::Mode;
 
 constexpr size_t kPrefixesMax = 1'024;
 
@@ -67,7 +67,7 @@ std::string parse_tracking(Arguments arguments, TrackingArguments& words) {
   return kSyntaxError;
 }
 
-std::string check_modes(const TrackingArguments& words, const Tracker* before) {
+std::string check_modes(const TrackingArguments& words, const ClientTrackingState* before) {
   const std::string until =
       " before disabling tracking for this client, and then re-enabling it with a different mode.";
   const Mode old = before == nullptr ? Mode::kAll : before->options().mode;
@@ -90,7 +90,7 @@ std::string check_modes(const TrackingArguments& words, const Tracker* before) {
 }
 
 // Adds prefixes to the options. Returns an error text, or an empty string.
-std::string add_prefixes(Arguments added, Tracker::Options& options) {
+std::string add_prefixes(Arguments added, ClientTrackingState::Options& options) {
   if (added.size() + options.prefixes.size() > kPrefixesMax) {
     return "TOOLARGE a client may track at most " + std::to_string(kPrefixesMax) + " prefixes";
   }
@@ -125,7 +125,7 @@ std::string add_prefixes(Arguments added, Tracker::Options& options) {
 // Finds the connection that REDIRECT names, and stores it in `options`. That connection must belong
 // to the same user as `client`, because invalidations reveal key names. Returns an error text, or
 // an empty string.
-std::string find_target(Client& client, int64_t id, Tracker::Options& options) {
+std::string find_target(Client& client, int64_t id, ClientTrackingState::Options& options) {
   if (const NodeId node = localize_client_id(client.context(), id); !node.none()) {
     return "ERR that client is connected to node " + std::to_string(node.value()) +
            ", and invalidations cannot be redirected to another node or process; use RESP3 "
@@ -143,8 +143,9 @@ std::string find_target(Client& client, int64_t id, Tracker::Options& options) {
 }
 
 std::string plan_tracking(Client& client, const TrackingArguments& words,
-                          Tracker::Options& options) {
-  const Tracker* const before = client.context().tracking.find(client.connection().id());
+                          ClientTrackingState::Options& options) {
+  const ClientTrackingState* const before =
+      client.context().tracking.find(client.connection().id());
   options.mode = words.mode();
   options.is_noloop = words.noloop;
   if (before != nullptr) {
@@ -166,10 +167,10 @@ std::string plan_tracking(Client& client, const TrackingArguments& words,
 }  // namespace
 
 void start_client_tracking(Client& client, Arguments arguments, ReplyTicket ticket) {
-  Tracking& tracking = client.context().tracking;
+  TrackingTable& tracking = client.context().tracking;
   const bool is_on = is_word(arguments[2], "on");
   TrackingArguments words;
-  Tracker::Options options;
+  ClientTrackingState::Options options;
   std::string error = parse_tracking(arguments, words);
   if (error.empty() && is_on) {
     error = plan_tracking(client, words, options);
@@ -182,16 +183,16 @@ void start_client_tracking(Client& client, Arguments arguments, ReplyTicket tick
                      if (!status.ok()) {
                        return place.fail(status);
                      }
-                     place.finish([](Reply& reply) { reply.ok(); });
+                     place.finish([](ReplyWriter& reply) { reply.ok(); });
                    });
   } else {
     tracking.stop(client.connection().id());
-    place_of(client, ticket).finish([](Reply& reply) { reply.ok(); });
+    place_of(client, ticket).finish([](ReplyWriter& reply) { reply.ok(); });
   }
 }
 
-void run_client_caching(Client& client, Arguments arguments, Reply& reply) {
-  Tracker* const tracker = client.context().tracking.find(client.connection().id());
+void run_client_caching(Client& client, Arguments arguments, ReplyWriter& reply) {
+  ClientTrackingState* const tracker = client.context().tracking.find(client.connection().id());
   const bool is_yes = is_word(arguments[2], "yes");
   if (tracker == nullptr) {
     reply.error(
@@ -209,14 +210,16 @@ void run_client_caching(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-void run_client_getredir(Client& client, Arguments, Reply& reply) {
-  const Tracker* const tracker = client.context().tracking.find(client.connection().id());
+void run_client_getredir(Client& client, Arguments, ReplyWriter& reply) {
+  const ClientTrackingState* const tracker =
+      client.context().tracking.find(client.connection().id());
   reply.integer(tracker == nullptr ? -1 : static_cast<int64_t>(tracker->options().redirect));
 }
 
-void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply) {
-  const Tracker* const found = client.context().tracking.find(client.connection().id());
-  const Tracker::Options options = found == nullptr ? Tracker::Options() : found->options();
+void run_client_trackinginfo(Client& client, Arguments arguments, ReplyWriter& reply) {
+  const ClientTrackingState* const found = client.context().tracking.find(client.connection().id());
+  const ClientTrackingState::Options options =
+      found == nullptr ? ClientTrackingState::Options() : found->options();
   const Mode mode = options.mode;
   const bool is_caching = found != nullptr && found->is_caching(client.commands());
   const std::pair<std::string_view, bool> flags[] = {

@@ -22,20 +22,20 @@ class TrackerTest : public ::testing::Test {
 
   Harness rig_;
   Connection& connection_ = rig_.client("a").connection();
-  Tracker tracker_{connection_, rig_.client("a").scope()};
+  ClientTrackingState tracker_{connection_, rig_.client("a").scope()};
 };
 
 TEST_F(TrackerTest, an_invalidation_waits_only_for_the_replies_that_were_in_flight) {
   const ReplyTicket earlier = connection_.begin(nullptr);
   tracker_.invalidate("k", "k");
-  EXPECT_EQ(tracker_.state(), Tracker::State::kPending);
+  EXPECT_EQ(tracker_.state(), ClientTrackingState::State::kPending);
   EXPECT_EQ(flush(), "");
-  EXPECT_EQ(tracker_.state(), Tracker::State::kAwaitingReply);
+  EXPECT_EQ(tracker_.state(), ClientTrackingState::State::kAwaitingReply);
   (void)connection_.begin(nullptr);
-  connection_.finish(earlier, [](Reply& reply) { reply.ok(); });
+  connection_.finish(earlier, [](ReplyWriter& reply) { reply.ok(); });
   EXPECT_TRUE(tracker_.resume());
   EXPECT_EQ(flush(), "+OK\r\n" + invalidation("k"));
-  EXPECT_EQ(tracker_.state(), Tracker::State::kIdle);
+  EXPECT_EQ(tracker_.state(), ClientTrackingState::State::kIdle);
   EXPECT_FALSE(tracker_.resume());
 }
 
@@ -61,12 +61,12 @@ TEST_F(TrackerTest, a_lost_redirect_target_is_reported_once) {
 }
 
 TEST_F(TrackerTest, a_read_is_tracked_if_it_is_unclear_whether_client_caching_applies_to_it) {
-  tracker_.set_options({.mode = Tracker::Mode::kOptIn});
+  tracker_.set_options({.mode = ClientTrackingState::Mode::kOptIn});
   EXPECT_FALSE(tracker_.tracks(1));
   tracker_.set_caching(2);
   EXPECT_TRUE(tracker_.tracks(5));
   EXPECT_FALSE(tracker_.tracks(6));
-  tracker_.set_options({.mode = Tracker::Mode::kOptOut});
+  tracker_.set_options({.mode = ClientTrackingState::Mode::kOptOut});
   tracker_.set_caching(7);
   EXPECT_FALSE(tracker_.tracks(8));
   tracker_.set_caching(9);

@@ -321,10 +321,10 @@ std::vector<std::string> audit_files(const std::string& directory) {
   return files;
 }
 
-AuditCheck::AuditCheck(KnownHashes known)
+AuditLogVerifier::AuditLogVerifier(KnownHashes known)
     : known_(std::move(known)), chain_(known_.before.empty() ? kAuditStart : known_.before) {}
 
-Status AuditCheck::add(std::string_view text) {
+Status AuditLogVerifier::add(std::string_view text) {
   while (!text.empty()) {
     const size_t end = text.find('\n');
     RETURN_IF_ERROR(add_line(text.substr(0, end)));
@@ -337,7 +337,7 @@ Status AuditCheck::add(std::string_view text) {
   return Status::success();
 }
 
-Status AuditCheck::add_line(std::string_view whole) {
+Status AuditLogVerifier::add_line(std::string_view whole) {
   const auto broken = [](uint64_t number, const std::string& how) {
     return Status(Code::kCorrupted,
                   "line " + std::to_string(number) + " " + how + ": the log was tampered with");
@@ -371,7 +371,7 @@ Status AuditCheck::add_line(std::string_view whole) {
   return Status::success();
 }
 
-Status AuditCheck::finish() const {
+Status AuditLogVerifier::finish() const {
   if (last_ == 0) {
     return Status(Code::kCorrupted,
                   "the log is empty, although a node writes a line each time it starts");

@@ -99,13 +99,13 @@ class AuditLog {
 // Verifies the files of an audit log in order. Each line has a hash that also covers the lines
 // before it. Returns kCorrupted, with the line number, if a hash is wrong or a line is missing
 // (including line 1).
-class AuditCheck {
+class AuditLogVerifier {
  public:
   struct KnownHashes {
     std::string before;  // chain value before the first line; empty for line 1
     std::string within;  // chain value that some line must have; may be empty
   };
-  explicit AuditCheck(KnownHashes known);
+  explicit AuditLogVerifier(KnownHashes known);
 
   [[nodiscard]] Status add(std::string_view text);
   // Call this after all files were added.

@@ -13,8 +13,9 @@
 namespace quorate::server {
 namespace {
 
-Result<AuditCheck> verify_audit(const std::string& text, AuditCheck::KnownHashes known = {}) {
-  AuditCheck check(std::move(known));
+Result<AuditLogVerifier> verify_audit(const std::string& text,
+                                      AuditLogVerifier::KnownHashes known = {}) {
+  AuditLogVerifier check(std::move(known));
   RETURN_IF_ERROR(check.add(text));
   RETURN_IF_ERROR(check.finish());
   return check;
@@ -152,7 +153,7 @@ TEST_F(AuditTest, a_full_file_is_rotated_during_a_flood_of_events) {
       clock.seconds += AuditLog::kRefusalsAtOnce;
     }
   }
-  AuditCheck check({});
+  AuditLogVerifier check({});
   for (const std::string& path : audit_files(directory_)) {
     const Status status = check.add(text_of(path));
     ASSERT_TRUE(status.ok()) << path << ": " << status.message();

@@ -127,7 +127,7 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
 }
 
 // Returns the subject alternative names in OpenSSL's syntax, such as "DNS:node-1,IP:10.0.0.1".
-std::string alternatives(const CertificateRequest& request) {
+std::string alternatives(const CertificateSpec& request) {
   std::string text = "DNS:" + request.name;
   for (const std::string& host : request.hosts) {
     text += (is_ip_address(host) ? ",IP:" : ",DNS:") + host;
@@ -136,7 +136,7 @@ std::string alternatives(const CertificateRequest& request) {
 }
 
 // Nodes identify each other by the name "node-N", so no other certificate may contain such a name.
-Status check_names_no_other_node(const std::string& name, const CertificateRequest& request) {
+Status check_names_no_other_node(const std::string& name, const CertificateSpec& request) {
   constexpr std::string_view kPrefix = "node-";
   const bool is_node = name.size() > kPrefix.size() &&
                        ::strncasecmp(name.c_str(), kPrefix.data(), kPrefix.size()) == 0 &&
@@ -219,7 +219,7 @@ Status ensure_authority(const std::string& directory) {
   return write_pair(stem, x509, key.get());
 }
 
-Status make_certificate(const std::string& directory, const CertificateRequest& request) {
+Status make_certificate(const std::string& directory, const CertificateSpec& request) {
   for (const std::string& host : request.hosts) {
     RETURN_IF_ERROR(check_host(host));
     RETURN_IF_ERROR(check_names_no_other_node(host, request));

@@ -33,14 +33,13 @@ inline constexpr int kCertificateDays = 825;
 // Creates `directory` and the certificate authority in it, unless they exist.
 [[nodiscard]] Status ensure_authority(const std::string& directory);
 
-struct CertificateRequest {
+struct CertificateSpec {
   std::string file;                // without the extension: "node-1"
   std::string name;                // the common name, also one of the hosts
   std::vector<std::string> hosts;  // DNS names and addresses
   bool server = false;             // if false, valid only as a client
 };
-[[nodiscard]] Status make_certificate(const std::string& directory,
-                                      const CertificateRequest& request);
+[[nodiscard]] Status make_certificate(const std::string& directory, const CertificateSpec& request);
 
 // Returns a summary such as "node-1  localhost 127.0.0.1  until 2028-03-01".
 [[nodiscard]] Result<std::string> describe_certificate(const std::string& file);

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "server/access/node_access.h"
+#include "server/access/principal_admin.h"
 #include "server/access/secrets.h"
 #include "state/registry.h"
 
@@ -115,8 +115,8 @@ void NodeAuthenticator::note(std::string_view caller, std::string_view peer,
 // The root token cannot be revoked, so it can save the data even if the meta group is lost.
 Status NodeAuthenticator::may_trust(const Caller& caller) const {
   if (&caller != root_.get() && deps_.node.requests().refuses_clients()) {
-    return Status(Code::kUnavailable,
-                  node::Requests::kRightsUnconfirmed + std::string(", or use the root token"));
+    return Status(Code::kUnavailable, node::RequestDispatcher::kRightsUnconfirmed +
+                                          std::string(", or use the root token"));
   }
   return Status::success();
 }
@@ -142,7 +142,7 @@ void NodeAuthenticator::poll(Instant now) {
       confirmation_.reset();
     }
   }
-  node::Requests& requests = deps_.node.requests();
+  node::RequestDispatcher& requests = deps_.node.requests();
   if (confirmation_ == nullptr && now >= confirmed_at_ + kConfirmInterval) {
     confirmation_ = std::make_shared<MetaIndexRequest>(MetaIndexRequest{now});
     const std::string nothing = state::encode_ready_query({});
@@ -244,8 +244,9 @@ void NodeAuthenticator::admit(const listener::Credentials& credentials, std::str
             done = std::move(done)](Result<CallerRef> caller) mutable {
       if (caller.status().code() == Code::kUnauthenticated) {
         note("", peer, "login", "refused");
-        caller = Status(Code::kUnavailable, "the credentials may be wrong, but " +
-                                                std::string(node::Requests::kRightsUnconfirmed));
+        caller = Status(Code::kUnavailable,
+                        "the credentials may be wrong, but " +
+                            std::string(node::RequestDispatcher::kRightsUnconfirmed));
       }
       done(std::move(caller));
     };
@@ -255,7 +256,7 @@ void NodeAuthenticator::admit(const listener::Credentials& credentials, std::str
   } else if (deps_.placement.state() == nullptr) {
     done(Status(Code::kUnavailable, "this node does not know the cluster's users yet"));
   } else if (std::max(credentials.user.size(), credentials.secret.size()) >
-             NodeAccess::kPasswordBytesMax) {
+             PrincipalAdmin::kPasswordBytesMax) {
     // Oversized credentials are rejected at once, which bounds the memory of the queued checks.
     done(wrong_credentials());
   } else {
@@ -344,7 +345,7 @@ void NodeAuthenticator::start_check() {
   if (deps_.passwords.check(checks_.front().credentials.secret, checks_.front().hash, on_checked)) {
     return;
   }
-  // The PasswordWorker has refused the job, because its queue is full of new passwords to hash.
+  // The PasswordHashWorker has refused the job, because its queue is full of new passwords to hash.
   // Fail all waiting logins.
   for (PasswordCheck& check : std::exchange(checks_, {})) {
     for (Admitted& done : check.waiting) {

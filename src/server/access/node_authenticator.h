@@ -9,8 +9,8 @@
 // leader has confirmed the replica recently (poll()).
 //
 //   "qt_<name>_<secret>"    a token
-//   user and password       checked by the PasswordWorker; successful checks are cached until the
-//                           user's hash changes
+//   user and password       checked by the PasswordHashWorker; successful checks are cached until
+//                           the user's hash changes
 //   the user "default"      as in Redis's "AUTH secret": the secret is a token, or else the
 //                           password of the user named "default"
 //   the root token          read from a local file; has all rights, and is used to create the first
@@ -51,8 +51,8 @@ class NodeAuthenticator final : public listener::Authenticator {
   struct Dependencies {
     const env::Clock& clock;
     node::Node& node;
-    node::Placement& placement;
-    PasswordWorker& passwords;
+    node::PlacementDriver& placement;
+    PasswordHashWorker& passwords;
     AuditLog& audit;
   };
   // `root_token` is empty if the node has no root token.
@@ -114,7 +114,7 @@ class NodeAuthenticator final : public listener::Authenticator {
     std::string hash;
     std::vector<Admitted> waiting = {};
   };
-  std::list<PasswordCheck> checks_;  // a queue; the PasswordWorker runs only the first check
+  std::list<PasswordCheck> checks_;  // a queue; the PasswordHashWorker runs only the first check
 
   // The request for the meta group's log index. It is shared with the request's callback.
   struct MetaIndexRequest {
@@ -124,7 +124,7 @@ class NodeAuthenticator final : public listener::Authenticator {
   };
   std::shared_ptr<MetaIndexRequest> confirmation_;
   Instant confirmed_at_;  // the replica has all changes from before this time
-  Instant serves_until_;  // see node::Requests::serve_clients_until()
+  Instant serves_until_;  // see node::RequestDispatcher::serve_clients_until()
   Instant resumes_at_;    // serves_until_ is not extended before this time
   // The users and tokens that were looked up while the node refused clients, as first found.
   std::map<std::pair<Kind, std::string>, CachedLogin> unconfirmed_;

@@ -110,7 +110,7 @@ bool password_matches(std::string_view password, std::string_view hash) {
   return !got.empty() && equal_in_constant_time(got, *expected);
 }
 
-PasswordWorker::~PasswordWorker() {
+PasswordHashWorker::~PasswordHashWorker() {
   lifetime_.end();
   {
     const std::lock_guard lock(mutex_);
@@ -122,8 +122,8 @@ PasswordWorker::~PasswordWorker() {
   }
 }
 
-bool PasswordWorker::check(std::string password, std::string hash,
-                           UniqueFunction<void(bool)> done) {
+bool PasswordHashWorker::check(std::string password, std::string hash,
+                               UniqueFunction<void(bool)> done) {
   return submit([password = std::move(password), hash = std::move(hash),
                  done = std::move(done)]() mutable -> UniqueFunction<void()> {
     const bool matches = password_matches(password, hash);
@@ -131,7 +131,8 @@ bool PasswordWorker::check(std::string password, std::string hash,
   });
 }
 
-bool PasswordWorker::hash(std::string password, UniqueFunction<void(Result<std::string>)> done) {
+bool PasswordHashWorker::hash(std::string password,
+                              UniqueFunction<void(Result<std::string>)> done) {
   return submit(
       [password = std::move(password), done = std::move(done)]() mutable -> UniqueFunction<void()> {
         return [hash = hash_password(password), done = std::move(done)]() mutable {
@@ -140,7 +141,7 @@ bool PasswordWorker::hash(std::string password, UniqueFunction<void(Result<std::
       });
 }
 
-bool PasswordWorker::submit(Job job) {
+bool PasswordHashWorker::submit(Job job) {
   {
     const std::lock_guard lock(mutex_);
     if (jobs_.size() >= kQueueMax) {
@@ -155,7 +156,7 @@ bool PasswordWorker::submit(Job job) {
   return true;
 }
 
-void PasswordWorker::run() {
+void PasswordHashWorker::run() {
   while (true) {
     Job job;
     {

@@ -33,20 +33,20 @@ namespace quorate::server {
 [[nodiscard]] Result<std::string> hash_password(std::string_view password);
 [[nodiscard]] bool password_matches(std::string_view password, std::string_view hash);
 
-// PasswordWorker: hashes and checks passwords on its own thread, because that is deliberately slow
-// and must not block the loop. The callbacks run on the loop, in order.
+// PasswordHashWorker: hashes and checks passwords on its own thread, because that is deliberately
+// slow and must not block the loop. The callbacks run on the loop, in order.
 
-class PasswordWorker {
+class PasswordHashWorker {
  public:
   // The maximum number of queued jobs. More are refused, because a client is probably guessing
   // passwords.
   static constexpr size_t kQueueMax = 64;
 
   // The loop must outlive the worker.
-  explicit PasswordWorker(os::Loop& loop) : loop_(loop) {}
-  ~PasswordWorker();
-  PasswordWorker(const PasswordWorker&) = delete;
-  PasswordWorker& operator=(const PasswordWorker&) = delete;
+  explicit PasswordHashWorker(os::Loop& loop) : loop_(loop) {}
+  ~PasswordHashWorker();
+  PasswordHashWorker(const PasswordHashWorker&) = delete;
+  PasswordHashWorker& operator=(const PasswordHashWorker&) = delete;
 
   // Both return false, and drop `done`, if the queue is full.
   [[nodiscard]] bool check(std::string password, std::string hash, UniqueFunction<void(bool)> done);

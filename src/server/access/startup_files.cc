@@ -103,7 +103,8 @@ Status check_files(const StartupFiles& files) {
                 : check_acceptance(files),
             "tls: ");
     if (between.ok()) {
-      collect(listener::Tls::load({files.certificate, files.key, files.authority}).status(),
+      collect(listener::TlsServerContext::load({files.certificate, files.key, files.authority})
+                  .status(),
               "tls: ");
     }
   }

@@ -12,7 +12,7 @@
 namespace quorate::server {
 namespace {
 
-using http::ParameterIn;
+using http::ParameterLocation;
 using http::Request;
 using http::Responder;
 using ReadKind = Backups::ReadRequest::Kind;
@@ -69,7 +69,7 @@ Status get_position(Backups& backups, const Request& request, const Responder& r
   const Result<Backups::Cutoffs> halted = cutoffs_in(backups, request);
   RETURN_IF_ERROR(halted);
   backups.find_position(*is_survivor, *halted,
-                        [&backups, responder](Result<Backups::Position> position) {
+                        [&backups, responder](Result<Backups::ClusterLogPosition> position) {
                           if (!position.ok()) {
                             return responder.fail(position.status());
                           }
@@ -141,7 +141,7 @@ Status put_archive(Backups& backups, const Request& request, const Responder& re
     const uint64_t millis = read(http::number_field(body, name)).value_or(0);
     return Stamp::from_millis(static_cast<int64_t>(std::min<uint64_t>(millis, INT64_MAX / 2'000)));
   };
-  Backups::Archive archive{{stamp_of("at_ms")}, stamp_of("gap_ms")};
+  Backups::ArchiveProgress archive{{stamp_of("at_ms")}, stamp_of("gap_ms")};
   RETURN_IF_ERROR(read.status());
   const boost::json::value* const list = body.if_contains("indexes");
   const auto is_index = [](const auto& each) { return each.is_int64() && each.get_int64() >= 0; };
@@ -199,56 +199,57 @@ Status restore_step(Backups& backups, const Request& request, const Responder& r
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr http::Parameter kOfGroup = {"group", ParameterIn::kQuery, "integer",
-                                      "The Raft group. Default: 0."};
-constexpr http::Parameter kOfBackup = {"backup", ParameterIn::kQuery, "integer",
-                                       "A random number that identifies the backup."};
-constexpr http::Parameter kOfNode = {"node", ParameterIn::kQuery, "integer",
-                                     "The node that has opened the snapshot."};
-constexpr http::Parameter kOfSurvivor = {"survivor", ParameterIn::kQuery, "boolean",
-                                         "Read only this node's files; no quorum is needed."};
-constexpr http::Parameter kOfOffset = {"offset", ParameterIn::kQuery, "integer",
-                                       "The offset of the first byte. Default: 0."};
-constexpr http::Parameter kOfRestore = {"restore", ParameterIn::kQuery, "integer",
-                                        "A random number that identifies the restore."};
-constexpr http::Parameter kOfCutoffs = {
-    "before", ParameterIn::kQuery, "string",
+constexpr http::ParameterDoc kOfGroup = {"group", ParameterLocation::kQuery, "integer",
+                                         "The Raft group. Default: 0."};
+constexpr http::ParameterDoc kOfBackup = {"backup", ParameterLocation::kQuery, "integer",
+                                          "A random number that identifies the backup."};
+constexpr http::ParameterDoc kOfNode = {"node", ParameterLocation::kQuery, "integer",
+                                        "The node that has opened the snapshot."};
+constexpr http::ParameterDoc kOfSurvivor = {"survivor", ParameterLocation::kQuery, "boolean",
+                                            "Read only this node's files; no quorum is needed."};
+constexpr http::ParameterDoc kOfOffset = {"offset", ParameterLocation::kQuery, "integer",
+                                          "The offset of the first byte. Default: 0."};
+constexpr http::ParameterDoc kOfRestore = {"restore", ParameterLocation::kQuery, "integer",
+                                           "A random number that identifies the restore."};
+constexpr http::ParameterDoc kOfCutoffs = {
+    "before", ParameterLocation::kQuery, "string",
     "For halted groups, the commands before which the backup ends, such as `1-57-0,4-90-2`."};
-constexpr http::Parameter kPositionParameters[] = {kOfSurvivor, kOfCutoffs};
-constexpr http::Parameter kOpenParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor,
-                                               kOfCutoffs};
-constexpr http::Parameter kSnapshotParameters[] = {kOfBackup,   kOfGroup,   kOfNode,
-                                                   kOfSurvivor, kOfCutoffs, kOfOffset};
-constexpr http::Parameter kLogParameters[] = {
+constexpr http::ParameterDoc kPositionParameters[] = {kOfSurvivor, kOfCutoffs};
+constexpr http::ParameterDoc kOpenParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor,
+                                                  kOfCutoffs};
+constexpr http::ParameterDoc kSnapshotParameters[] = {kOfBackup,   kOfGroup,   kOfNode,
+                                                      kOfSurvivor, kOfCutoffs, kOfOffset};
+constexpr http::ParameterDoc kLogParameters[] = {
     kOfBackup,
     kOfGroup,
     kOfNode,
     kOfSurvivor,
     kOfCutoffs,
-    {"after", ParameterIn::kQuery, "integer", "The index of the last entry that the client has."},
-    {"through", ParameterIn::kQuery, "integer", "The index of the last entry to return."},
-    {"stamp", ParameterIn::kQuery, "integer",
+    {"after", ParameterLocation::kQuery, "integer",
+     "The index of the last entry that the client has."},
+    {"through", ParameterLocation::kQuery, "integer", "The index of the last entry to return."},
+    {"stamp", ParameterLocation::kQuery, "integer",
      "Expected timestamp of entry `after`, to verify the log."}};
-constexpr http::Parameter kArchiveParameters[] = {
-    {"archive", ParameterIn::kPath, "string", "The name of the archive."}};
-constexpr http::Parameter kRevisionParameters[] = {kOfGroup};
-constexpr http::Parameter kStepParameters[] = {kOfRestore, kOfGroup};
-constexpr http::Parameter kBeginParameters[] = {
+constexpr http::ParameterDoc kArchiveParameters[] = {
+    {"archive", ParameterLocation::kPath, "string", "The name of the archive."}};
+constexpr http::ParameterDoc kRevisionParameters[] = {kOfGroup};
+constexpr http::ParameterDoc kStepParameters[] = {kOfRestore, kOfGroup};
+constexpr http::ParameterDoc kBeginParameters[] = {
     kOfRestore,
     kOfGroup,
-    {"only_users", ParameterIn::kQuery, "boolean",
+    {"only_users", ParameterLocation::kQuery, "boolean",
      "Keep the data; only restore users and API tokens, and advance the fencing tokens."}};
-constexpr http::Parameter kLoadParameters[] = {
+constexpr http::ParameterDoc kLoadParameters[] = {
     kOfRestore,
     kOfGroup,
     kOfOffset,
-    {"last", ParameterIn::kQuery, "boolean", "True if this is the last piece of the image."},
-    {"level", ParameterIn::kQuery, "integer",
+    {"last", ParameterLocation::kQuery, "boolean", "True if this is the last piece of the image."},
+    {"level", ParameterLocation::kQuery, "integer",
      "The format level of the image being restored. Default: 0."}};
 
 constexpr http::RouteDoc backup_route(http::Method method, std::string_view pattern,
                                       std::string_view summary,
-                                      std::span<const http::Parameter> parameters,
+                                      std::span<const http::ParameterDoc> parameters,
                                       std::string_view answer = "{}") {
   return {.method = method,
           .pattern = pattern,

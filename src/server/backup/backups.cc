@@ -41,7 +41,7 @@ std::string encode_read(const Backups::ReadRequest& read) {
   return bytes;
 }
 
-std::string encode_archive(const Backups::Archive& archive) {
+std::string encode_archive(const Backups::ArchiveProgress& archive) {
   std::string bytes;
   Writer writer(bytes);
   writer.stamp(archive.position.at);
@@ -52,9 +52,9 @@ std::string encode_archive(const Backups::Archive& archive) {
   return bytes;
 }
 
-Backups::Archive decode_archive(std::string_view bytes) {
+Backups::ArchiveProgress decode_archive(std::string_view bytes) {
   Reader reader(bytes);
-  Backups::Archive archive{{reader.stamp()}, reader.stamp()};
+  Backups::ArchiveProgress archive{{reader.stamp()}, reader.stamp()};
   while (reader.ok() && reader.left() > 0) {
     archive.position.indexes.push_back(reader.id<Index>());
   }
@@ -64,7 +64,7 @@ Backups::Archive decode_archive(std::string_view bytes) {
 // An operator can tell a node to skip committed commands that crash it. Returns the payload of an
 // entry without those commands, so that a restore has the same result.
 // If `cutoff` is in this entry, it is left out too, with all commands after it.
-Result<std::string> without_skipped(const raft::Entry& entry, const node::CrashGuard& guard,
+Result<std::string> without_skipped(const raft::Entry& entry, const node::CrashLoopGuard& guard,
                                     const std::optional<node::CommandId>& cutoff) {
   const bool is_cut = cutoff.has_value() && cutoff->index == entry.index;
   const std::string_view payload = entry.payload.view();
@@ -145,11 +145,12 @@ uint64_t Backups::cluster() const {
 // metadata, such as the list of keyspaces, is consistent with its data. Otherwise the call fails,
 // and the client retries.
 void Backups::find_position(bool is_survivor, const Cutoffs& halted,
-                            UniqueFunction<void(Result<Position>)> done) {
+                            UniqueFunction<void(Result<ClusterLogPosition>)> done) {
   if (cluster() == 0) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
   }
-  Position position{deps_.node.clock().wall(), std::vector<Index>(deps_.node.groups() + 1)};
+  ClusterLogPosition position{deps_.node.clock().wall(),
+                              std::vector<Index>(deps_.node.groups() + 1)};
   if (!is_survivor) {
     return ask_index(meta::kMetaGroup, halted,
                      [this, position, halted, done = std::move(done)](Result<Index> index) mutable {
@@ -182,11 +183,11 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
   done(position);
 }
 
-void Backups::ask_data_groups(Position position, const Cutoffs& halted,
-                              UniqueFunction<void(Result<Position>)> done) {
+void Backups::ask_data_groups(ClusterLogPosition position, const Cutoffs& halted,
+                              UniqueFunction<void(Result<ClusterLogPosition>)> done) {
   struct FanOut {
-    Position position;
-    UniqueFunction<void(Result<Position>)> done;
+    ClusterLogPosition position;
+    UniqueFunction<void(Result<ClusterLogPosition>)> done;
     size_t left = 0;
     Status failure = {};
   };
@@ -204,7 +205,8 @@ void Backups::ask_data_groups(Position position, const Cutoffs& halted,
       meta = Status(Code::kUnavailable, "the cluster's metadata is changing; try again");
     }
     const Status failure = all->failure.ok() ? meta.status() : all->failure;
-    all->done(failure.ok() ? Result<Position>(all->position) : Result<Position>(failure));
+    all->done(failure.ok() ? Result<ClusterLogPosition>(all->position)
+                           : Result<ClusterLogPosition>(failure));
   };
   for (uint32_t number = 1; number <= deps_.node.groups(); ++number) {
     ask_index(GroupId(number), halted, [this, all, number, halted, finish](Result<Index> index) {
@@ -420,7 +422,7 @@ Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
   // The snapshot below lets the node compact its log. A continuous backup (an archive) may have
   // been registered just now, so first mark the entries that it has yet to copy as retained.
   update_readers();
-  Backup& backup = backups_[read.backup];
+  ActiveBackup& backup = backups_[read.backup];
   backup.ends = now_ + kBackupSilenceMax;
   const Index wanted = read.is_survivor || is_halted ? Index() : group.applied();
   Snapshot& snapshot =
@@ -533,7 +535,7 @@ Result<std::string> Backups::read_log(const ReadRequest& read, node::Group& grou
 
 // ---- archives -----------------------------------------------------------------------------------
 
-void Backups::store_archive(const std::string& name, const Archive& archive, Done done) {
+void Backups::store_archive(const std::string& name, const ArchiveProgress& archive, Done done) {
   const meta::CreateObject create{state::ServiceId::kNode, std::string(kArchivePrefix) + name, 1,
                                   encode_archive(archive)};
   meta_.query(meta::GetObject{create.kind, create.name}, {},
@@ -677,15 +679,15 @@ void Backups::find_revision(GroupId group, UniqueFunction<void(Result<Revision>)
   if (group.none()) {
     return done(Revision());
   }
-  deps_.kv.stats_of(
-      group, {}, {},
-      [done = std::move(done)](const Result<kv::Usage>& usage, const state::AnswerOrigin&) mutable {
-        if (usage.ok()) {
-          done(usage->revision);
-        } else {
-          done(usage.status());
-        }
-      });
+  deps_.kv.stats_of(group, {}, {},
+                    [done = std::move(done)](const Result<kv::KeyspaceUsage>& usage,
+                                             const state::AnswerOrigin&) mutable {
+                      if (usage.ok()) {
+                        done(usage->revision);
+                      } else {
+                        done(usage.status());
+                      }
+                    });
 }
 
 void Backups::restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done) {

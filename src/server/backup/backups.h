@@ -13,7 +13,7 @@
 //
 // Encodings:
 //   a page of log entries        for each entry: kind u8, timestamp u64, payload bytes
-//   an Archive in the catalogue  position.at u64, gap_at u64, a log index varint for each group
+//   an archive in the catalogue  position.at u64, gap_at u64, a log index varint for each group
 #pragma once
 
 #include <cstdint>
@@ -33,7 +33,7 @@
 #include "meta/api.h"
 #include "node/node.h"
 #include "node/placement.h"
-#include "server/log.h"
+#include "server/logger.h"
 #include "state/restore.h"
 
 namespace quorate::server {
@@ -43,18 +43,18 @@ class Backups {
   struct Dependencies {
     node::Node& node;
     kv::Api& kv;
-    const node::Placement& placement;
-    const Log& log;
+    const node::PlacementDriver& placement;
+    const Logger& log;
   };
   // One log index per group. The logs up to these indexes contain every write that was acknowledged
   // before the time `at`.
-  struct Position {
+  struct ClusterLogPosition {
     Stamp at = {};
     std::vector<Index> indexes = {};  // by group, beginning with the meta group
     std::set<NodeId> unchecked = {};  // the replicas of halted groups that were not asked
   };
-  struct Archive {
-    Position position = {};
+  struct ArchiveProgress {
+    ClusterLogPosition position = {};
     Stamp gap_at = {};  // when its archiver last found a gap; zero if never
   };
   struct ReadRequest {
@@ -91,13 +91,13 @@ class Backups {
   // other node is asked, and the result has the last index of each local log. A halted group
   // gets the index of its cutoff, unless a live replica can apply the log beyond that command.
   void find_position(bool is_survivor, const Cutoffs& halted,
-                     UniqueFunction<void(Result<Position>)> done);
+                     UniqueFunction<void(Result<ClusterLogPosition>)> done);
   // Reads from a snapshot or a log on `node` (see ReadRequest::Kind). If `node` is zero, any
   // suitable node is chosen.
   void read(const ReadRequest& read, NodeId node, Answered done);
   // Serves a read that another node has forwarded.
   [[nodiscard]] std::string answer(std::string_view question);
-  void store_archive(const std::string& name, const Archive& archive, Done done);
+  void store_archive(const std::string& name, const ArchiveProgress& archive, Done done);
   void remove_archive(const std::string& name, Done done);
   // Finds the current key-value revision of a group. For the meta group, the result is zero.
   void find_revision(GroupId group, UniqueFunction<void(Result<Revision>)> done);
@@ -127,14 +127,14 @@ class Backups {
     // entries first, so this becomes false when the backup starts to read the snapshot file.
     bool needs_log = true;
   };
-  struct Backup {
+  struct ActiveBackup {
     Instant ends;
     std::map<GroupId, Snapshot> snapshots;
   };
 
   void ask_index(GroupId group, const Cutoffs& halted, UniqueFunction<void(Result<Index>)> done);
-  void ask_data_groups(Position position, const Cutoffs& halted,
-                       UniqueFunction<void(Result<Position>)> done);
+  void ask_data_groups(ClusterLogPosition position, const Cutoffs& halted,
+                       UniqueFunction<void(Result<ClusterLogPosition>)> done);
   void check_cutoff(const node::CommandId& cutoff, std::vector<NodeId> nodes,
                     UniqueFunction<void(Result<Index>)> done);
   [[nodiscard]] std::vector<NodeId> holders_of(GroupId group) const;
@@ -152,10 +152,10 @@ class Backups {
 
   const Dependencies deps_;
   meta::Api meta_;
-  std::map<uint64_t, Backup> backups_;
-  std::map<std::string, Archive> archives_;  // a copy from the local catalogue
-  uint64_t generation_ = 0;                  // the map generation that archives_ reflects
-  bool knows_archives_ = false;              // false until the catalogue has been replayed
+  std::map<uint64_t, ActiveBackup> backups_;
+  std::map<std::string, ArchiveProgress> archives_;  // a copy from the local catalogue
+  uint64_t generation_ = 0;                          // the map generation that archives_ reflects
+  bool knows_archives_ = false;                      // false until the catalogue has been replayed
   uint64_t log_bytes_max_ = 0;
   uint64_t log_drops_ = 0;
   Instant now_;

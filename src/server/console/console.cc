@@ -7,9 +7,9 @@
 
 #include "http/arguments.h"
 #include "http/json.h"
+#include "server/cache_service_host.h"
 #include "server/console/services.h"
 #include "server/console/transfer.h"
-#include "server/node_caches.h"
 
 namespace quorate::server {
 
@@ -22,7 +22,7 @@ constexpr Duration kPublishAt = Duration::millis(300);
 constexpr size_t kEventsAtOnce = 100;
 // A node normally fetches the metrics of all its peers once a second. With more than
 // kPeersAskedOften peers, it fetches them only every kRarely seconds, unless its web console is
-// open in a browser. ClusterView keeps each sample long enough to last until the next fetch.
+// open in a browser. ClusterMetricsView keeps each sample long enough to last until the next fetch.
 constexpr size_t kPeersAskedOften = 16;
 constexpr int64_t kRarely = 3;
 
@@ -41,8 +41,8 @@ constexpr http::RouteDoc kSlowLogText = {
 
 }  // namespace
 
-Console::Console(const Sampler::Dependencies& deps, env::Timer& timer, http::Admin& admin,
-                 std::span<const verb::AnyApi> services)
+Console::Console(const NodeMetricsSampler::Dependencies& deps, env::Timer& timer,
+                 http::Admin& admin, std::span<const verb::AnyApi> services)
     : deps_(deps),
       timer_(timer),
       admin_(admin),
@@ -173,7 +173,7 @@ std::string Console::answer(std::string_view question) const {
   sample.warnings = overload_warnings(deps_.node, deps_.long_commands);
   const bool is_same_process = asked.ok() && asked->started == sample.started;
   const uint64_t known = is_same_process ? asked->known : 0;
-  for (const Event& event : board_.events.events()) {
+  for (const ClusterEvent& event : board_.events.events()) {
     if (event.node == sample.node && event.number > known && sample.events.size() < kEventsAtOnce) {
       sample.events.push_back(event);
     }
@@ -186,7 +186,7 @@ void Console::handle_sample(NodeSample sample) {
   if (heard.started != sample.started) {
     heard = {sample.started, 0};
   }
-  for (Event& event : std::exchange(sample.events, {})) {
+  for (ClusterEvent& event : std::exchange(sample.events, {})) {
     if (event.number > heard.known) {
       heard.known = event.number;
       board_.events.insert(event);
@@ -215,13 +215,13 @@ void Console::publish() {
 
 void Console::find_events(const http::ClusterStatus& status) {
   const std::map<NodeId, Duration> lags = view_.lags();
-  std::vector<Event> events = watch_.update(
+  std::vector<ClusterEvent> events = watch_.update(
       {.status = status,
        .lags = lags,
        .incidents = sampler_.incidents(),
        .list_incidents = [this](EventDetector::Place at) { return list_incidents(deps_.node, at); },
        .now = deps_.clock.now()});
-  for (Event& event : events) {
+  for (ClusterEvent& event : events) {
     new_events_.push_back(board_.events.add(std::move(event), status.node, deps_.clock.wall()));
   }
 }

@@ -18,8 +18,8 @@
 #include "env/timer.h"
 #include "http/admin.h"
 #include "http/router.h"
-#include "server/console/busy_locks.h"
-#include "server/console/cluster_view.h"
+#include "server/console/busy_locks_handler.h"
+#include "server/console/cluster_metrics_view.h"
 #include "server/console/event_detector.h"
 #include "server/console/live.h"
 #include "server/console/sample.h"
@@ -31,10 +31,10 @@ class Console {
  public:
   // The references must outlive the Console. Its timers are not cancelled, so the loop must not run
   // after its destruction.
-  Console(const Sampler::Dependencies& deps, env::Timer& timer, http::Admin& admin,
+  Console(const NodeMetricsSampler::Dependencies& deps, env::Timer& timer, http::Admin& admin,
           std::span<const verb::AnyApi> services);
 
-  [[nodiscard]] const ClusterView& view() const { return view_; }
+  [[nodiscard]] const ClusterMetricsView& view() const { return view_; }
   // Sets the handler for requests from the Redis front end (RespTopology) of other nodes. For
   // example, they ask for this node's part of CLIENT LIST (kAsksForClients).
   void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
@@ -56,18 +56,18 @@ class Console {
   void send_changes(const http::ClusterStatus& status);
   void run_at(Duration after_the_second, void (Console::*step)());
 
-  const Sampler::Dependencies deps_;
+  const NodeMetricsSampler::Dependencies deps_;
   env::Timer& timer_;
   http::Admin& admin_;
-  Sampler sampler_;
-  ClusterView view_;
+  NodeMetricsSampler sampler_;
+  ClusterMetricsView view_;
   EventDetector watch_;
   std::vector<NodeId> peers_;              // the live peers
   std::map<NodeId, SampleRequest> heard_;  // the last event received from each node
-  std::vector<Event> new_events_;          // not yet published
-  LiveFeed::FeedSource board_;
+  std::vector<ClusterEvent> new_events_;   // not yet published
+  LiveFeed::FeedContents board_;
   LiveFeed live_;
-  BusyLocks busy_locks_;
+  BusyLocksHandler busy_locks_;
   std::function<std::string(std::string_view)> redis_;
   std::map<uint8_t, std::function<std::string(std::string_view)>> handlers_;
 };

@@ -4,7 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "base/prng.h"
-#include "server/console/cluster_view.h"
+#include "server/console/cluster_metrics_view.h"
 #include "server/console/sample.h"
 #include "server/console/sampler.h"
 #include "testing/seed.h"
@@ -81,7 +81,7 @@ TEST(sample, round_trips_and_damaged_bytes_are_refused) {
   sample.events = {{.number = 4,
                     .node = NodeId(2),
                     .at = Stamp::from_millis(5),
-                    .weight = Event::Severity::kWarning,
+                    .weight = ClusterEvent::Severity::kWarning,
                     .kind = "dead",
                     .title = "title",
                     .detail = "detail",
@@ -123,7 +123,7 @@ TEST(cluster_view, sums_the_samples_of_all_nodes) {
     group.voters = {NodeId(1), NodeId(2)};
     status.groups.push_back(group);
   }
-  ClusterView view;
+  ClusterMetricsView view;
   NodeSample first = sample_of(1, 900, 1'000'000);
   first.lags = {{NodeId(2), Duration::millis(1'500), {GroupId(1)}}};
   view.add_sample(std::move(first), instant_at(0));
@@ -155,8 +155,8 @@ TEST(cluster_view, the_dashboard_aggregates_many_raft_groups_into_a_bounded_numb
     group.voters = {NodeId(1), NodeId(2)};
     status.groups.push_back(group);
   }
-  const std::string cells = ClusterView().values(status)["nodes.1.cells"];
-  EXPECT_EQ(cells.size(), ClusterView::kCellsMax + 2);
+  const std::string cells = ClusterMetricsView().values(status)["nodes.1.cells"];
+  EXPECT_EQ(cells.size(), ClusterMetricsView::kCellsMax + 2);
   EXPECT_EQ(std::count(cells.begin(), cells.end(), 'n'), 1);
   EXPECT_EQ(cells.find('n'), 61u) << "the worst of a cell is shown";
   EXPECT_EQ(cells[1], '3') << "node 1 leads 3 of the first 9 groups";
@@ -198,7 +198,7 @@ TEST(event_log, keeps_the_last_thousand_events_in_time_order) {
   for (int64_t n = 0; n < 1'500; ++n) {
     (void)log.add({.title = std::to_string(n)}, NodeId(1), Stamp::from_millis(2 * n));
   }
-  Event late = {.number = 1, .node = NodeId(2), .at = Stamp::from_millis(2'001)};
+  ClusterEvent late = {.number = 1, .node = NodeId(2), .at = Stamp::from_millis(2'001)};
   log.insert(late);
   ASSERT_EQ(log.events().size(), EventLog::kEventsMax);
   EXPECT_EQ(log.events().back().number, 1'500u);

@@ -6,7 +6,7 @@
 
 namespace quorate::server {
 
-void encode(const Event& event, Writer& writer) {
+void encode(const ClusterEvent& event, Writer& writer) {
   writer.varint(event.number);
   writer.id(event.node);
   writer.stamp(event.at);
@@ -18,26 +18,27 @@ void encode(const Event& event, Writer& writer) {
   writer.bytes(event.name);
 }
 
-Event decode_event(Reader& reader) {
-  Event event;
+ClusterEvent decode_event(Reader& reader) {
+  ClusterEvent event;
   event.number = reader.varint();
   event.node = reader.id<NodeId>();
   event.at = reader.stamp();
   const uint8_t weight = reader.u8();
-  event.weight = static_cast<Event::Severity>(weight);
+  event.weight = static_cast<ClusterEvent::Severity>(weight);
   event.kind = std::string(reader.bytes());
   event.title = std::string(reader.bytes());
   event.detail = std::string(reader.bytes());
   const uint8_t service = reader.u8();
   event.service = static_cast<state::ServiceId>(service);
   event.name = std::string(reader.bytes());
-  if (weight > static_cast<uint8_t>(Event::Severity::kFailure) || service >= state::kServicesMax) {
+  if (weight > static_cast<uint8_t>(ClusterEvent::Severity::kFailure) ||
+      service >= state::kServicesMax) {
     reader.fail();
   }
   return event;
 }
 
-Event EventLog::add(Event event, NodeId node, Stamp now) {
+ClusterEvent EventLog::add(ClusterEvent event, NodeId node, Stamp now) {
   event.number = ++last_number_;
   event.node = node;
   event.at = now;
@@ -45,10 +46,10 @@ Event EventLog::add(Event event, NodeId node, Stamp now) {
   return event;
 }
 
-void EventLog::insert(Event event) {
-  const auto place =
-      std::upper_bound(events_.begin(), events_.end(), event,
-                       [](const Event& left, const Event& right) { return left.at < right.at; });
+void EventLog::insert(ClusterEvent event) {
+  const auto place = std::upper_bound(
+      events_.begin(), events_.end(), event,
+      [](const ClusterEvent& left, const ClusterEvent& right) { return left.at < right.at; });
   events_.insert(place, std::move(event));
   if (events_.size() > kEventsMax) {
     events_.pop_front();

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Event: something that happened in the cluster, as text for the operator. EventLog keeps the most
-// recent events.
+// ClusterEvent: something that happened in the cluster, as text for the operator. EventLog keeps
+// the most recent events.
 //
 // Only one node records each event. A group's leader records the events of that group, and the meta
 // group's leader records events about nodes. Nodes exchange their events (console.h), so any node
@@ -19,7 +19,7 @@
 
 namespace quorate::server {
 
-struct Event {
+struct ClusterEvent {
   enum class Severity : uint8_t { kNote, kWarning, kFailure };
 
   uint64_t number = 0;  // sequence number in the recording process
@@ -35,25 +35,27 @@ struct Event {
   state::ServiceId service = state::ServiceId::kNode;
   std::string name = {};
 
-  bool operator==(const Event&) const = default;
+  bool operator==(const ClusterEvent&) const = default;
 };
 
-void encode(const Event& event, Writer& writer);
+void encode(const ClusterEvent& event, Writer& writer);
 // Marks `reader` as failed if the bytes are not an event.
-[[nodiscard]] Event decode_event(Reader& reader);
+[[nodiscard]] ClusterEvent decode_event(Reader& reader);
 
 class EventLog {
  public:
   static constexpr size_t kEventsMax = 1'000;
 
   // Records an event of this node: gives it the next number, the node and the time, and returns it.
-  Event add(Event event, NodeId node, Stamp now);
+  ClusterEvent add(ClusterEvent event, NodeId node, Stamp now);
   // Adds an event that another node recorded; the log stays sorted by time.
-  void insert(Event event);
-  [[nodiscard]] const std::deque<Event>& events() const { return events_; }  // the oldest first
+  void insert(ClusterEvent event);
+  [[nodiscard]] const std::deque<ClusterEvent>& events() const {
+    return events_;
+  }  // the oldest first
 
  private:
-  std::deque<Event> events_;
+  std::deque<ClusterEvent> events_;
   uint64_t last_number_ = 0;
 };
 

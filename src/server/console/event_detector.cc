@@ -11,7 +11,7 @@ namespace quorate::server {
 
 namespace {
 
-using Severity = Event::Severity;
+using Severity = ClusterEvent::Severity;
 
 // A group is reported only if it has no leader for this long. That is enough for several elections,
 // so a normal failover is not reported as an outage.
@@ -68,12 +68,12 @@ bool records_nodes(const http::ClusterStatus& status) { return status.meta_leade
 
 }  // namespace
 
-std::vector<Event> EventDetector::update(StatusUpdate update) {
+std::vector<ClusterEvent> EventDetector::update(StatusUpdate update) {
   events_.clear();
   if (begun_ == Instant::never()) {
     begun_ = update.now;
-    Event& event = add(Severity::kNote, "started", title_of(update.status.node) + " started",
-                       "Version " + update.status.version);
+    ClusterEvent& event = add(Severity::kNote, "started", title_of(update.status.node) + " started",
+                              "Version " + update.status.version);
     if (update.status.start_damages != 0) {
       event.weight = Severity::kWarning;
       event.detail +=
@@ -88,9 +88,9 @@ std::vector<Event> EventDetector::update(StatusUpdate update) {
   return std::exchange(events_, {});
 }
 
-Event& EventDetector::add(Severity weight, std::string kind, std::string title,
-                          std::string detail) {
-  Event& event = events_.emplace_back();
+ClusterEvent& EventDetector::add(Severity weight, std::string kind, std::string title,
+                                 std::string detail) {
+  ClusterEvent& event = events_.emplace_back();
   event.weight = weight;
   event.kind = std::move(kind);
   event.title = std::move(title);
@@ -177,13 +177,13 @@ void EventDetector::check_leaderless(const StatusUpdate& update) {
 void EventDetector::check_nodes(const StatusUpdate& update) {
   const bool records = records_nodes(update.status);
   const bool is_first = nodes_.empty();
-  std::map<NodeId, Node> gone = std::exchange(nodes_, {});
+  std::map<NodeId, ObservedNode> gone = std::exchange(nodes_, {});
   for (const http::NodeStatus& now : update.status.nodes) {
     if (now.state == "removed") {
       continue;  // a removed node stays in the cluster map only so that it can be rejected
     }
     const auto known = gone.find(now.id);
-    Node& node = nodes_[now.id];
+    ObservedNode& node = nodes_[now.id];
     if (known != gone.end()) {
       node = std::move(known->second);
       gone.erase(known);
@@ -210,7 +210,7 @@ void EventDetector::check_nodes(const StatusUpdate& update) {
   }
 }
 
-void EventDetector::check_liveness(const http::NodeStatus& now, Node& node,
+void EventDetector::check_liveness(const http::NodeStatus& now, ObservedNode& node,
                                    const StatusUpdate& update) {
   if (now.alive == node.alive) {
     node.changed_at = Instant::never();
@@ -237,7 +237,8 @@ void EventDetector::check_liveness(const http::NodeStatus& now, Node& node,
   node.changed_at = Instant::never();
 }
 
-void EventDetector::check_lag(const http::NodeStatus& now, Node& node, const StatusUpdate& update) {
+void EventDetector::check_lag(const http::NodeStatus& now, ObservedNode& node,
+                              const StatusUpdate& update) {
   const auto lag = update.lags.find(now.id);
   const bool is_behind = lag != update.lags.end() && lag->second >= kBehind && now.alive;
   if (is_behind && node.behind_since == Instant::never()) {
@@ -287,13 +288,13 @@ void EventDetector::check_incidents(StatusUpdate& update) {
 
 void EventDetector::report(state::ServiceId service, const verb::IncidentCount& incident,
                            uint64_t grown) {
-  const verb::IncidentText& text = info_of(service).incident_text;
+  const verb::IncidentTemplates& text = info_of(service).incident_text;
   const std::string& name = incident.name;
   std::string title(grown == 1 ? text.one : text.many);
   replace(title, "{count}", std::to_string(grown));
   replace(title, "{name}", is_plain_text(name) ? name : percent_encode(name));
-  Event& event = add(text.is_failure ? Severity::kFailure : Severity::kWarning,
-                     std::string(text.kind), std::move(title), incident.detail);
+  ClusterEvent& event = add(text.is_failure ? Severity::kFailure : Severity::kWarning,
+                            std::string(text.kind), std::move(title), incident.detail);
   event.service = service;
   event.name = name;
 }

@@ -41,10 +41,10 @@ class EventDetector {
     Instant now;
   };
 
-  [[nodiscard]] std::vector<Event> update(StatusUpdate update);
+  [[nodiscard]] std::vector<ClusterEvent> update(StatusUpdate update);
 
  private:
-  struct Node {
+  struct ObservedNode {
     std::string state;
     bool alive = true;  // as of the last change that was handled
     // The time at which the observed node was first seen to be down, or up again. Reset to never()
@@ -62,20 +62,21 @@ class EventDetector {
   void check_leaders(const StatusUpdate& update);
   void check_leaderless(const StatusUpdate& update);
   void check_nodes(const StatusUpdate& update);
-  void check_liveness(const http::NodeStatus& now, Node& node, const StatusUpdate& update);
-  void check_lag(const http::NodeStatus& now, Node& node, const StatusUpdate& update);
+  void check_liveness(const http::NodeStatus& now, ObservedNode& node, const StatusUpdate& update);
+  void check_lag(const http::NodeStatus& now, ObservedNode& node, const StatusUpdate& update);
   void check_incidents(StatusUpdate& update);
   void report(state::ServiceId service, const verb::IncidentCount& incident, uint64_t grown);
-  Event& add(Event::Severity weight, std::string kind, std::string title, std::string detail = "");
+  ClusterEvent& add(ClusterEvent::Severity weight, std::string kind, std::string title,
+                    std::string detail = "");
 
   Instant begun_ = Instant::never();
   std::map<GroupId, NodeId> leaders_;
   // The time at which each leaderless group lost its leader. After kLeaderlessGrace, the time is
   // set to never(), so that the outage is reported only once.
   std::map<GroupId, Instant> leaderless_;
-  std::map<NodeId, Node> nodes_;
+  std::map<NodeId, ObservedNode> nodes_;
   std::map<Place, LedGroupTotals> led_;
-  std::vector<Event> events_;  // found by the current update()
+  std::vector<ClusterEvent> events_;  // found by the current update()
 };
 
 }  // namespace quorate::server

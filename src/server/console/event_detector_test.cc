@@ -35,14 +35,14 @@ class EventWatchTest : public ::testing::Test {
   // Advances time by one second, and returns the titles and details of the new events.
   std::vector<std::string> update() {
     now_ = now_ + Duration::seconds(1);
-    const std::vector<Event> events = watch_.update(
+    const std::vector<ClusterEvent> events = watch_.update(
         {.status = status_,
          .lags = lags_,
          .incidents = totals_,
          .list_incidents = [this](EventDetector::Place place) { return incidents_[place.second]; },
          .now = now_});
     std::vector<std::string> lines;
-    for (const Event& event : events) {
+    for (const ClusterEvent& event : events) {
       lines.push_back(event.title + (event.detail.empty() ? "" : ": " + event.detail));
     }
     return lines;

@@ -19,14 +19,14 @@ constexpr ptrdiff_t kStreamsPerUserMax = 128;
 // How often the rights of each stream's client are checked again.
 constexpr int64_t kCheckSeconds = 10;
 
-bool may_see(const Event& event, const Caller* caller) {
+bool may_see(const ClusterEvent& event, const Caller* caller) {
   const Caller::AccessScope place = {static_cast<uint8_t>(event.service)};
   return caller == nullptr || event.service == state::ServiceId::kNode ||
          (event.name.empty() ? caller->may_range(rights::kRead, place, "", "")
                              : caller->may(rights::kRead, place, event.name));
 }
 
-void write_event(const Event& event, http::JsonWriter& json) {
+void write_event(const ClusterEvent& event, http::JsonWriter& json) {
   constexpr std::string_view kWeights[] = {"note", "warning", "failure"};
   json.begin_object().field("node", event.node.value()).field("number", event.number);
   json.field("at_ms", event.at.millis());
@@ -61,11 +61,11 @@ void write_values(const ConsoleValues& values, http::JsonWriter& json) {
   json.end_object();
 }
 
-constexpr http::Parameter kLiveParameters[] = {
-    {"after", http::ParameterIn::kQuery, "integer",
+constexpr http::ParameterDoc kLiveParameters[] = {
+    {"after", http::ParameterLocation::kQuery, "integer",
      "Omit the history up to this Unix time in seconds. Alternative: the header Last-Event-ID."}};
-constexpr http::Parameter kEventsParameters[] = {
-    {"limit", http::ParameterIn::kQuery, "integer",
+constexpr http::ParameterDoc kEventsParameters[] = {
+    {"limit", http::ParameterLocation::kQuery, "integer",
      "Maximum number of events in the response. Default: 100."}};
 
 constexpr http::RouteDoc kLiveText = {
@@ -119,7 +119,7 @@ Status LiveFeed::open(const http::Request& request, http::Responder responder) {
     return Status::success();
   }
   const Caller* const caller = request.caller.get();
-  const auto is_own = [caller](const Stream& stream) {
+  const auto is_own = [caller](const ClientStream& stream) {
     return stream.body->open() && (caller == nullptr || stream.caller->name() == caller->name());
   };
   if (std::ranges::count_if(streams_, is_own) >= kStreamsPerUserMax) {
@@ -152,7 +152,7 @@ std::string LiveFeed::snapshot(const Caller* caller, int64_t after) const {
 }
 
 void LiveFeed::publish(const ConsoleValues& changes, const std::vector<std::string>& gone,
-                       const std::vector<Event>& new_events) {
+                       const std::vector<ClusterEvent>& new_events) {
   if (streams_.empty()) {
     return;
   }
@@ -168,7 +168,7 @@ void LiveFeed::publish(const ConsoleValues& changes, const std::vector<std::stri
     json.end_array();
   }
   const std::string id = std::to_string(board_.second);
-  std::erase_if(streams_, [&](Stream& stream) {
+  std::erase_if(streams_, [&](ClientStream& stream) {
     const CallerRef& caller = stream.responder.request().caller;
     if (caller != stream.caller && board_.second % kCheckSeconds == 0) {
       stream.body->finish();

@@ -13,16 +13,16 @@
 
 #include "base/caller.h"
 #include "http/router.h"
-#include "server/console/cluster_view.h"
+#include "server/console/cluster_metrics_view.h"
 #include "server/console/event.h"
 
 namespace quorate::server {
 
 class LiveFeed {
  public:
-  // FeedSource has the data that is streamed to the web console. It must outlive the LiveFeed
+  // FeedContents has the data that is streamed to the web console. It must outlive the LiveFeed
   // object.
-  struct FeedSource {
+  struct FeedContents {
     NodeId node;
     std::string cluster;
     int64_t second = 0;  // the Unix time of this data
@@ -30,19 +30,19 @@ class LiveFeed {
     TrafficHistory history;
     EventLog events;
   };
-  explicit LiveFeed(const FeedSource& board) : board_(board) {}
+  explicit LiveFeed(const FeedContents& board) : board_(board) {}
 
   [[nodiscard]] bool is_watched() const { return !streams_.empty(); }
   // Adds GET /cluster/live and GET /cluster/events to `router`.
   void bind(http::Router& router);
-  // Sends an update to all open streams. Call this after the published data (FeedSource) has
+  // Sends an update to all open streams. Call this after the published data (FeedContents) has
   // changed. `changes` has the new and changed values, and `gone` the paths of the values that no
   // longer exist.
   void publish(const ConsoleValues& changes, const std::vector<std::string>& gone,
-               const std::vector<Event>& new_events);
+               const std::vector<ClusterEvent>& new_events);
 
  private:
-  struct Stream {
+  struct ClientStream {
     http::Responder responder;
     std::shared_ptr<http::BodyStream> body;
     CallerRef caller;  // the caller's rights when the stream began
@@ -52,8 +52,8 @@ class LiveFeed {
   [[nodiscard]] Status list(const http::Request& request, const http::Responder& responder) const;
   [[nodiscard]] std::string snapshot(const Caller* caller, int64_t after) const;
 
-  const FeedSource& board_;
-  std::vector<Stream> streams_;
+  const FeedContents& board_;
+  std::vector<ClientStream> streams_;
 };
 
 }  // namespace quorate::server

@@ -129,7 +129,7 @@ std::string encode(const NodeSample& sample) {
     writer.varint(millis);
   }
   writer.varint(sample.events.size());
-  for (const Event& event : sample.events) {
+  for (const ClusterEvent& event : sample.events) {
     encode(event, writer);
   }
   return bytes;

@@ -50,12 +50,12 @@ struct NodeSample {
   std::vector<ServiceSample> services;
   std::vector<LagSample> lags;
   std::map<NodeId, uint64_t> round_trips_ms;  // to the live peers
-  std::vector<Event> events;                  // those that the requester does not have yet
+  std::vector<ClusterEvent> events;           // those that the requester does not have yet
 };
 
 // The first byte of a request from one node to another says what the request asks for.
 inline constexpr uint8_t kAsksForSample = 1;
-inline constexpr uint8_t kAsksForLocks = 2;     // busy_locks.h
+inline constexpr uint8_t kAsksForLocks = 2;     // busy_locks_handler.h
 inline constexpr uint8_t kAsksForTransfer = 3;  // transfer.h
 inline constexpr uint8_t kAsksForClients = 5;   // the lines of CLIENT LIST
 inline constexpr uint8_t kAsksForMetrics = 6;   // the text for Prometheus
@@ -69,8 +69,8 @@ inline constexpr uint8_t kAsksForSlowLog = 11;  // returns a JSON array
 // Forwards CLIENT KILL or CLIENT UNBLOCK. The request has the command's words, each as a byte
 // string. The response is the byte kAsksForInterrupt and the number of affected clients (varint).
 inline constexpr uint8_t kAsksForInterrupt = 12;
-inline constexpr uint8_t kAsksForSkipVote = 13;  // server/skip_votes.h
-// The value 4 is taken by kAsksForCache (server/node_caches.h).
+inline constexpr uint8_t kAsksForSkipVote = 13;  // server/skip_voting.h
+// The value 4 is taken by kAsksForCache (server/cache_service_host.h).
 
 struct SampleRequest {
   Stamp started;       // the asked node's start time, since event numbers restart with it

@@ -131,7 +131,7 @@ std::vector<ServiceSample> TrafficMeter::collect(Instant now) {
   const int64_t elapsed = std::max<int64_t>((now - sampled_at_).millis(), 1);
   std::vector<ServiceSample> samples;
   for (const auto& [id, total] : totals) {
-    Service& service = services_[id];
+    ServiceTraffic& service = services_[id];
     ServiceSample& sample = samples.emplace_back();
     sample.service = id;
     // The first sample has no earlier value to compare with.
@@ -164,7 +164,7 @@ Row& row_of(std::vector<Row>& rows, Value Row::*member, Value value) {
 }  // namespace
 
 std::vector<std::string> overload_warnings(const node::Node& node,
-                                           const LongCommands& long_commands) {
+                                           const LongCommandMonitor& long_commands) {
   std::vector<std::string> warnings = long_commands.sentences();
   if (const auto* const stall = node.write_stalls().main_reason(node.clock().now())) {
     // The console's overview recognises this warning by its first three words.
@@ -175,12 +175,12 @@ std::vector<std::string> overload_warnings(const node::Node& node,
   return warnings;
 }
 
-Sampler::Sampler(const Dependencies& deps)
+NodeMetricsSampler::NodeMetricsSampler(const Dependencies& deps)
     : deps_(deps), started_(deps.clock.wall()), meter_(deps.metrics, deps.router) {
   sample_.node = deps.node.id();
 }
 
-void Sampler::collect() {
+void NodeMetricsSampler::collect() {
   sample_ = {};
   sample_.node = deps_.node.id();
   sample_.version = deps_.version;
@@ -198,7 +198,7 @@ void Sampler::collect() {
   }
 }
 
-void Sampler::sample_process() {
+void NodeMetricsSampler::sample_process() {
   const os::ProcessUsage usage = os::process_usage();
   const Duration cpu = usage.user + usage.system;
   const Instant now = deps_.clock.now();
@@ -213,15 +213,15 @@ void Sampler::sample_process() {
   sample_.sync = Duration::nanos(static_cast<int64_t>(syncs_.recent().quantile(990'000)));
 }
 
-void Sampler::sample_services() {
-  LedGroups led = inspect_led_groups(deps_.node);
+void NodeMetricsSampler::sample_services() {
+  LedGroupsSummary led = inspect_led_groups(deps_.node);
   incidents_ = std::move(led.incidents);
   for (auto& [service, counts] : led.counts) {
     row_of(sample_.services, &ServiceSample::service, service).counts = std::move(counts);
   }
 }
 
-void Sampler::sample_lags() {
+void NodeMetricsSampler::sample_lags() {
   deps_.lag.each([this](GroupId group, NodeId follower, Duration behind) {
     LagSample& lag = row_of(sample_.lags, &LagSample::follower, follower);
     lag.behind = std::max(lag.behind, behind);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sampler: collects this node's metrics for the web console (a NodeSample) once a second.
-// TrafficMeter supplies request rates and latencies, and LagMonitor the replication lag.
+// NodeMetricsSampler: collects this node's metrics for the web console (a NodeSample) once a
+// second. TrafficMeter supplies request rates and latencies, and LagMonitor the replication lag.
 #pragma once
 
 #include <algorithm>
@@ -23,7 +23,7 @@
 #include "os/disk.h"
 #include "server/console/event_detector.h"
 #include "server/console/sample.h"
-#include "server/long_commands.h"
+#include "server/long_command_monitor.h"
 
 namespace quorate::server {
 
@@ -59,7 +59,7 @@ class TrafficMeter {
   [[nodiscard]] std::vector<ServiceSample> collect(Instant now);
 
  private:
-  struct Service {
+  struct ServiceTraffic {
     uint64_t requests = 0;
     RecentHistogram latency;
   };
@@ -73,7 +73,7 @@ class TrafficMeter {
   const Metrics& metrics_;
   const http::Router& router_;
   Routes routes_;
-  std::map<state::ServiceId, Service> services_;
+  std::map<state::ServiceId, ServiceTraffic> services_;
   Instant sampled_at_;
 };
 
@@ -125,22 +125,22 @@ class LagMonitor {
 // Returns a sentence for each long command that the node is running. If its writes are slow,
 // another sentence names the main reason.
 [[nodiscard]] std::vector<std::string> overload_warnings(const node::Node& node,
-                                                         const LongCommands& long_commands);
+                                                         const LongCommandMonitor& long_commands);
 
-class Sampler {
+class NodeMetricsSampler {
  public:
-  // All parts must outlive the Sampler.
+  // All parts must outlive the NodeMetricsSampler.
   struct Dependencies {
     const env::Clock& clock;
     const os::Disk& disk;
     node::Node& node;
     const LagMonitor& lag;
-    const LongCommands& long_commands;
+    const LongCommandMonitor& long_commands;
     const Metrics& metrics;
     const http::Router& router;
     std::string_view version;
   };
-  explicit Sampler(const Dependencies& deps);
+  explicit NodeMetricsSampler(const Dependencies& deps);
 
   // Takes a new sample. NodeSample::events is left for the Console to fill in.
   void collect();

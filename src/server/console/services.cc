@@ -8,7 +8,7 @@
 namespace quorate::server {
 namespace {
 
-void add(const verb::LiveView& live, LedGroups::Counts& sums) {
+void add(const verb::ConsoleSummary& live, LedGroupsSummary::Counts& sums) {
   sums.resize(live.counts.size());
   for (size_t i = 0; i < sums.size(); ++i) {
     sums[i].first = live.counts[i].first;
@@ -18,9 +18,9 @@ void add(const verb::LiveView& live, LedGroups::Counts& sums) {
 
 // Returns the counters of all services, each set to zero. With these defaults, a node reports every
 // counter even if it leads no group.
-const std::map<state::ServiceId, LedGroups::Counts>& zeros() {
-  static const std::map<state::ServiceId, LedGroups::Counts> kZeros = [] {
-    std::map<state::ServiceId, LedGroups::Counts> zeros;
+const std::map<state::ServiceId, LedGroupsSummary::Counts>& zeros() {
+  static const std::map<state::ServiceId, LedGroupsSummary::Counts> kZeros = [] {
+    std::map<state::ServiceId, LedGroupsSummary::Counts> zeros;
     for (const verb::ServiceInfo& service : all_services()) {
       add(service.live(*service.make(nullptr), Stamp()), zeros[service.id]);
     }
@@ -39,17 +39,17 @@ std::string_view console_name(state::ServiceId service) {
   return name.view.empty() ? name.many : name.view;
 }
 
-LedGroups inspect_led_groups(node::Node& node) {
-  LedGroups led;
+LedGroupsSummary inspect_led_groups(node::Node& node) {
+  LedGroupsSummary led;
   led.counts = zeros();
   for (const GroupId group : node.group_ids()) {
     if (!std::as_const(node).group(group)->leads()) {
       continue;
     }
     for (const verb::ServiceInfo& service : all_services()) {
-      const state::LocalRead here = node.peek(group, service.id);
+      const state::LocalReadView here = node.peek(group, service.id);
       if (here.machine != nullptr) {
-        const verb::LiveView live = service.live(*here.machine, here.now);
+        const verb::ConsoleSummary live = service.live(*here.machine, here.now);
         add(live, led.counts[service.id]);
         led.incidents[{group, service.id}] = live.incidents;
       }
@@ -65,7 +65,7 @@ LedGroups inspect_led_groups(node::Node& node) {
 
 std::vector<verb::IncidentCount> list_incidents(node::Node& node, EventDetector::Place at) {
   const auto& [group, id] = at;
-  const state::LocalRead here = node.peek(group, id);
+  const state::LocalReadView here = node.peek(group, id);
   if (here.machine == nullptr) {
     return {};
   }

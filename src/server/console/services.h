@@ -18,12 +18,12 @@ namespace quorate::server {
 // The name of a service in the console's URLs and live data. kNode stands for all services.
 [[nodiscard]] std::string_view console_name(state::ServiceId service);
 
-struct LedGroups {
+struct LedGroupsSummary {
   using Counts = std::vector<std::pair<std::string, uint64_t>>;
   std::map<state::ServiceId, Counts> counts;  // includes counts that are zero
   EventDetector::Totals incidents;
 };
-[[nodiscard]] LedGroups inspect_led_groups(node::Node& node);
+[[nodiscard]] LedGroupsSummary inspect_led_groups(node::Node& node);
 [[nodiscard]] std::vector<verb::IncidentCount> list_incidents(node::Node& node,
                                                               EventDetector::Place at);
 

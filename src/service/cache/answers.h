@@ -37,7 +37,7 @@ inline constexpr std::array<std::string_view, service::cache::kBackingKinds>
 namespace quorate::service::cache {
 
 // Identifies one attempt to load a value. Each attempt for a key has a different number.
-using LoadNumber = StrongInteger<struct LoadTag, uint64_t>;
+using LoadAttemptId = StrongInteger<struct LoadTag, uint64_t>;
 
 inline constexpr const char* kLoadAgain =
     "the key has changed since load, or the lease has expired: load again";
@@ -65,7 +65,7 @@ struct Entry {
 };
 
 // The entries are in the order of the request; those without a value have version 0.
-struct Entries {
+struct EntryList {
   std::vector<Entry> entries = {};
   static void fields(auto& self, auto& io) { io("entries", self.entries); }
 
@@ -88,7 +88,7 @@ struct Entries {
     }
     return shown;
   }
-  bool operator==(const Entries&) const = default;
+  bool operator==(const EntryList&) const = default;
 };
 
 struct PutResult {
@@ -103,7 +103,7 @@ struct LoadResult {
   bool found = false;
   std::string_view value = {};
   uint64_t version = 0;
-  LoadNumber load = {};  // the number that the caller must pass to CompleteLoad with the value
+  LoadAttemptId load = {};  // the number that the caller must pass to CompleteLoad with the value
   static void fields(auto& self, auto& io) {
     io("found", self.found);
     io("value", self.value);
@@ -149,7 +149,7 @@ struct RemoveResult {
 };
 
 // The cache statistics of a region, for one node or summed over all nodes.
-struct Usage {
+struct RegionUsageStats {
   uint64_t node = 0;  // 0 for the sum over all nodes
   uint64_t entries = 0;
   uint64_t bytes = 0;
@@ -176,7 +176,7 @@ struct Usage {
     io("shared", self.shared);
     io("invalid", self.invalid);
   }
-  bool operator==(const Usage&) const = default;
+  bool operator==(const RegionUsageStats&) const = default;
 };
 
 // The settings of a region, in the form that `configure` takes.
@@ -221,7 +221,7 @@ struct RegionInfo {
   std::string_view redis = {};  // host, port and number of the database
   Duration write_back = {};
   bool configured = false;  // false for a keyspace with default settings
-  std::vector<Usage> nodes = {};
+  std::vector<RegionUsageStats> nodes = {};
   static void fields(auto& self, auto& io) {
     io("entries_max", self.entries_max);
     io("bytes_max", self.bytes_max);

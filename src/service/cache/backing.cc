@@ -36,7 +36,7 @@ void KeyspaceBacking::load(const StoreRequest& access, Loaded done) {
   // token is attached to a dummy delete, whose condition is never true.
   keys_.write(kv::Delete{.keyspace = access.region.keyspace,
                          .key = access.key,
-                         .condition = {kv::Condition::Kind::kVersion, UINT64_MAX}},
+                         .condition = {kv::WriteCondition::Kind::kVersion, UINT64_MAX}},
               {.fence = fence, .routing = access.region.routing()},
               [this, part, key = std::string(access.key), token = fence.token.value(),
                done = std::move(done)](const Result<kv::DeleteResult>& removed,

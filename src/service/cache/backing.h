@@ -19,7 +19,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "kv/api.h"
-#include "service/cache/regions.h"
+#include "service/cache/region_catalog.h"
 
 namespace quorate::service::cache {
 
@@ -59,7 +59,7 @@ class BackingStore {
 
 class KeyspaceBacking final : public BackingStore {
  public:
-  KeyspaceBacking(kv::Api& keys, const Regions& regions) : keys_(keys), regions_(regions) {}
+  KeyspaceBacking(kv::Api& keys, const RegionCatalog& regions) : keys_(keys), regions_(regions) {}
 
   [[nodiscard]] Status ready(const Region&) override { return Status::success(); }
   void load(const StoreRequest& access, Loaded done) override;
@@ -69,7 +69,7 @@ class KeyspaceBacking final : public BackingStore {
   void read(kv::KeyspaceId keyspace, std::string_view key, Loaded done);
 
   kv::Api& keys_;
-  const Regions& regions_;
+  const RegionCatalog& regions_;
   // The largest fencing token that this node has sent to each partition of a keyspace.
   std::map<std::pair<kv::KeyspaceId, GroupId>, uint64_t> raised_;
 };

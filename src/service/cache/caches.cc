@@ -55,14 +55,14 @@ Entry entry_of(std::string_view key, const kv::Item& item) {
 // Derives an idempotency key for item `at` of a batch from the idempotency key of the whole call.
 // An idempotency key also carries an age: the time since the request was first sent. The age is
 // copied, because a group needs it to refuse a retry that is too old to be deduplicated.
-CommandKey key_of_item(const CommandKey& key, size_t at) {
+IdempotencyKey key_of_item(const IdempotencyKey& key, size_t at) {
   if (key.none()) {
     return key;
   }
   const std::string text = std::string(key.name()) + std::to_string(at);
-  std::string bytes(CommandKey::of(text).name());
+  std::string bytes(IdempotencyKey::of(text).name());
   bytes.append(key.age());
-  return CommandKey::from_bytes(bytes);
+  return IdempotencyKey::from_bytes(bytes);
 }
 
 // Combines the failures of two parts of a batch. A definite failure must not hide an unknown
@@ -140,7 +140,7 @@ uint64_t Caches::run(const GetMany& verb, const Region& region, const CallOption
                    if (!items.ok()) {
                      return done(items.status(), origin);
                    }
-                   Entries entries;
+                   EntryList entries;
                    for (size_t at = 0; at < items->items.size(); ++at) {
                      entries.entries.push_back(entry_of(kept->keys[at], items->items[at]));
                    }
@@ -169,9 +169,9 @@ uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& o
 
 uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& options,
                      Done<Cas> done) {
-  using Kind = kv::Condition::Kind;
-  const kv::Condition condition{.kind = verb.version == 0 ? Kind::kAbsent : Kind::kModified,
-                                .number = verb.version};
+  using Kind = kv::WriteCondition::Kind;
+  const kv::WriteCondition condition{.kind = verb.version == 0 ? Kind::kAbsent : Kind::kModified,
+                                     .number = verb.version};
   keys_.write(kv::Put{.keyspace = region.keyspace,
                       .key = verb.key,
                       .value = verb.value,
@@ -266,7 +266,7 @@ struct Caches::PendingLoad {
   std::unique_ptr<Caller> caller;  // null: no access control
   Done<Load> done;
   std::optional<kv::KeyspaceId> keyspace = {};  // not set until the region is found
-  HomeRegions::KeyLocationRef place = {};       // null if the value is in the log
+  UnloggedRegions::KeyLocationRef place = {};   // null if the value is in the log
 };
 
 // A Load reads a key; after a miss, one client is told to load the value while the others wait.
@@ -356,7 +356,7 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<PendingLoad>& loadi
     if (!alive) {
       return;
     }
-    const bool has_value = found.state == HomeAnswer::State::kValue;
+    const bool has_value = found.state == HomeAnswer::KeyState::kValue;
     if (!status.ok() || has_value) {
       if (status.ok()) {
         end_attempt(id, loading, LoadResult{true, found.value, found.number, {}}, origin);
@@ -369,7 +369,7 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<PendingLoad>& loadi
                  [this, id, loading, alive](const Status& claimed, const HomeAnswer& answer,
                                             const AnswerOrigin& from) {
                    if (alive) {
-                     const LoadNumber load(answer.is_done ? answer.number : 0);
+                     const LoadAttemptId load(answer.is_done ? answer.number : 0);
                      if (claimed.ok()) {
                        end_attempt(id, loading, LoadResult{.load = load}, from);
                      } else {
@@ -388,7 +388,7 @@ void Caches::claim(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
                       .key = loading->verb->key,
                       .value = kLoadingMark,
                       .lifetime = kv::Expiration::lasting(loading->verb->lease),
-                      .condition = {.kind = kv::Condition::Kind::kAbsent}},
+                      .condition = {.kind = kv::WriteCondition::Kind::kAbsent}},
               {.timeout = loading->timeout,
                .caller = loading->caller.get(),
                .routing = to_log(*loading->keyspace)},
@@ -400,7 +400,7 @@ void Caches::claim(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
                 const bool is_late = written.status().code() == Code::kAlreadyExists;
                 if (written.ok()) {
                   end_attempt(id, loading,
-                              LoadResult{.load = LoadNumber(written->revision.value())}, origin);
+                              LoadResult{.load = LoadAttemptId(written->revision.value())}, origin);
                 } else if (is_late) {
                   end_attempt(id, loading, LoadResult{}, origin);
                 } else {
@@ -427,7 +427,7 @@ void Caches::end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& loadin
     }
     keys_.write(kv::Delete{.keyspace = *loading->keyspace,
                            .key = loading->verb->key,
-                           .condition = {.kind = kv::Condition::Kind::kModified,
+                           .condition = {.kind = kv::WriteCondition::Kind::kModified,
                                          .number = answer->load.value()}},
                 {}, [](const Result<kv::DeleteResult>&, const AnswerOrigin&) {});
   }
@@ -435,24 +435,24 @@ void Caches::end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& loadin
 
 uint64_t Caches::run(const CompleteLoad& verb, const Region& region, const CallOptions& options,
                      Done<CompleteLoad> done) {
-  keys_.write(
-      kv::Put{.keyspace = region.keyspace,
-              .key = verb.key,
-              .value = verb.value,
-              .lifetime = lifetime_of(verb.ttl, region),
-              .condition = {.kind = kv::Condition::Kind::kModified, .number = verb.load.value()}},
-      writing(region, options),
-      [done = std::move(done)](const Result<kv::PutResult>& written,
-                               const AnswerOrigin& origin) mutable {
-        const bool is_void = written.status().code() == Code::kPreconditionFailed;
-        if (written.ok()) {
-          done(PutResult{written->revision.value()}, origin);
-        } else if (is_void) {
-          done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
-        } else {
-          done(written.status(), origin);
-        }
-      });
+  keys_.write(kv::Put{.keyspace = region.keyspace,
+                      .key = verb.key,
+                      .value = verb.value,
+                      .lifetime = lifetime_of(verb.ttl, region),
+                      .condition = {.kind = kv::WriteCondition::Kind::kModified,
+                                    .number = verb.load.value()}},
+              writing(region, options),
+              [done = std::move(done)](const Result<kv::PutResult>& written,
+                                       const AnswerOrigin& origin) mutable {
+                const bool is_void = written.status().code() == Code::kPreconditionFailed;
+                if (written.ok()) {
+                  done(PutResult{written->revision.value()}, origin);
+                } else if (is_void) {
+                  done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
+                } else {
+                  done(written.status(), origin);
+                }
+              });
   return 0;
 }
 
@@ -499,8 +499,8 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
 
 // ---- regions ------------------------------------------------------------------------------------
 
-Usage usage_of(const coherence::CacheFront& front, kv::KeyspaceId region) {
-  const coherence::NodeStats stats = front.stats();
+RegionUsageStats usage_of(const coherence::CacheFront& front, kv::KeyspaceId region) {
+  const coherence::NodeCacheStats stats = front.stats();
   const auto found = stats.regions.find(region.value());
   if (found == stats.regions.end()) {
     return {};
@@ -524,7 +524,7 @@ uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done
   const Result<RedisAddress> redis = parse_redis(settings.redis);
   auto tell = [settings, has_own = region.birth != 0,
                address = redis.ok() ? redis->shown() : std::string(),
-               done = std::move(done)](std::vector<Usage> nodes) mutable {
+               done = std::move(done)](std::vector<RegionUsageStats> nodes) mutable {
     done(Result<RegionInfo>(RegionInfo{settings.entries_max, settings.bytes_max, settings.eviction,
                                        settings.ttl, settings.backing, address, settings.write_back,
                                        has_own, std::move(nodes)}),
@@ -534,9 +534,9 @@ uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done
     gather_(region.keyspace, std::move(tell));
   } else {
     if (front_ == nullptr) {
-      tell(std::vector<Usage>());
+      tell(std::vector<RegionUsageStats>());
     } else {
-      tell(std::vector<Usage>{usage_of(*front_, region.keyspace)});
+      tell(std::vector<RegionUsageStats>{usage_of(*front_, region.keyspace)});
     }
   }
   return 0;
@@ -548,7 +548,7 @@ namespace {
 using coherence::HomeAnswer;
 using coherence::HomeRequest;
 
-bool has_value(const HomeAnswer& answer) { return answer.state == HomeAnswer::State::kValue; }
+bool has_value(const HomeAnswer& answer) { return answer.state == HomeAnswer::KeyState::kValue; }
 
 Entry home_entry(std::string_view key, const HomeAnswer& answer) {
   if (has_value(answer)) {
@@ -573,7 +573,7 @@ coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
   write_verb<Command>(verb, bytes);
   // An idempotency key also carries the time since the first attempt, which differs for each retry.
   // name() returns the key without that time.
-  return {.key = CommandKey::of(options.key.name()),
+  return {.key = IdempotencyKey::of(options.key.name()),
           .fingerprint = hash64(bytes, 0),
           .age = state::age_of(options.key)};
 }
@@ -604,12 +604,13 @@ struct WriteFanOut {
   UniqueFunction<void(const Result<Answer>&, const AnswerOrigin&)> done;
 };
 
-class HomeReads final : public ManyReads, public std::enable_shared_from_this<HomeReads> {
+class HomeReadFanOut final : public ReadFanOut,
+                             public std::enable_shared_from_this<HomeReadFanOut> {
  public:
-  using Finish = UniqueFunction<void(const Result<Entries>&, const AnswerOrigin&)>;
-  HomeReads(HomeRegions& homes, const Region& region, const GetMany& verb, Duration timeout,
-            Finish done)
-      : ManyReads(verb.keys.size()),
+  using Finish = UniqueFunction<void(const Result<EntryList>&, const AnswerOrigin&)>;
+  HomeReadFanOut(UnloggedRegions& homes, const Region& region, const GetMany& verb,
+                 Duration timeout, Finish done)
+      : ReadFanOut(verb.keys.size()),
         homes_(homes),
         region_(region),
         timeout_(timeout),
@@ -635,15 +636,15 @@ class HomeReads final : public ManyReads, public std::enable_shared_from_this<Ho
                });
   }
   void finish(const Status& failure) override {
-    done_(failure.ok() ? Result<Entries>(answer_) : Result<Entries>(failure), origin_);
+    done_(failure.ok() ? Result<EntryList>(answer_) : Result<EntryList>(failure), origin_);
   }
 
-  HomeRegions& homes_;
+  UnloggedRegions& homes_;
   const Region region_;
   const Duration timeout_;
   const std::vector<std::string> keys_;
   std::vector<std::string> values_;  // the entries point into these
-  Entries answer_;
+  EntryList answer_;
   AnswerOrigin origin_;
   Finish done_;
 };
@@ -667,7 +668,7 @@ void Caches::run_at_home(const Get& verb, const Region& region, const CallOption
 
 void Caches::run_at_home(const GetMany& verb, const Region& region, const CallOptions& options,
                          Done<GetMany> done) {
-  std::make_shared<HomeReads>(homes_, region, verb, options.timeout, std::move(done))->go_on();
+  std::make_shared<HomeReadFanOut>(homes_, region, verb, options.timeout, std::move(done))->go_on();
 }
 
 void Caches::run_at_home(const Put& verb, const Region& region, const CallOptions& options,

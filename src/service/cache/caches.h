@@ -6,8 +6,8 @@
 //   group the others    --> kv::Api ----------------------> the log of the key's group
 //
 // A region is a named cache. Three kinds of region do not write their values to the log at once,
-// and are served by HomeRegions instead: regions without a backing store, regions backed by a Redis
-// server, and write-back regions.
+// and are served by UnloggedRegions instead: regions without a backing store, regions backed by a
+// Redis server, and write-back regions.
 //
 //   caches.call(cache::Get{"sessions", "user-7"}, {.caller = caller},
 //               [](const Result<cache::Entry>& entry, const AnswerOrigin& origin) { ... });
@@ -32,9 +32,9 @@
 #include "kv/keyspaces.h"
 #include "service/cache/backing.h"
 #include "service/cache/caching_proposer.h"
-#include "service/cache/home_regions.h"
+#include "service/cache/region_catalog.h"
 #include "service/cache/region_migrator.h"
-#include "service/cache/regions.h"
+#include "service/cache/unlogged_regions.h"
 #include "service/cache/verbs.h"
 #include "service/cache/write_back_flusher.h"
 #include "verb/api.h"
@@ -100,14 +100,14 @@ struct Verbs {
 };
 
 // Returns this node's cache statistics for a region.
-[[nodiscard]] Usage usage_of(const coherence::CacheFront& front, kv::KeyspaceId region);
+[[nodiscard]] RegionUsageStats usage_of(const coherence::CacheFront& front, kv::KeyspaceId region);
 
 class Caches final : public PolledApi {
  public:
   using Machine = Verbs;
   template <class V>
   using Done = UniqueFunction<void(const Result<typename V::Answer>&, const AnswerOrigin&)>;
-  using Usages = UniqueFunction<void(std::vector<Usage>)>;
+  using Usages = UniqueFunction<void(std::vector<RegionUsageStats>)>;
   // A function that collects a region's cache statistics from all nodes.
   using Gather = UniqueFunction<void(kv::KeyspaceId region, Usages done)>;
 
@@ -164,7 +164,7 @@ class Caches final : public PolledApi {
   void save_all() { flusher_.expedite(); }
   [[nodiscard]] bool is_saved() const { return flusher_.is_done(); }
   // Looks up a region (a named cache) and passes it to `found`.
-  void find_region(std::string_view name, Regions::Found found) {
+  void find_region(std::string_view name, RegionCatalog::Found found) {
     regions_.find(name, std::move(found));
   }
   // A key-value API whose reads go through this node's cache.
@@ -306,9 +306,9 @@ class Caches final : public PolledApi {
   CachingProposer reader_;
   kv::Api keys_;
   kv::Keyspaces keyspaces_;
-  HomeRegions homes_;
+  UnloggedRegions homes_;
   RegionMigrator migrator_;
-  Regions regions_;
+  RegionCatalog regions_;
   KeyspaceBacking keyspace_backing_;
   WriteBackFlusher flusher_;
   Gather gather_;

@@ -25,11 +25,11 @@ class CachesTest : public ::testing::Test {
   // Returns the answer, or the name of the error code.
   template <class V, class Show>
   std::string ask(const V& verb, Show show) {
-    std::string said = "nothing";
+    std::string printed = "nothing";
     caches.call(verb, {}, [&](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
-      said = answer.ok() ? show(*answer) : std::string(row_of(answer.status().code()).name);
+      printed = answer.ok() ? show(*answer) : std::string(row_of(answer.status().code()).name);
     });
-    return said;
+    return printed;
   }
   std::string get(std::string_view key, std::string_view region = "default") {
     return ask(Get{region, key}, [](const Entry& entry) { return std::string(entry.value); });
@@ -48,14 +48,14 @@ class CachesTest : public ::testing::Test {
       return loaded.found ? std::string(loaded.value) : loaded.load.none() ? "wait" : "load";
     });
   }
-  std::string store(std::string_view key, std::string_view value, LoadNumber load) {
+  std::string store(std::string_view key, std::string_view value, LoadAttemptId load) {
     return ask(CompleteLoad{"default", key, value, load},
                [](const PutResult&) { return std::string("stored"); });
   }
 
   kv::Cluster cluster{{}, with_places()};
   Caches caches{cluster};
-  LoadNumber number;
+  LoadAttemptId number;
 };
 
 TEST_F(CachesTest, a_value_is_stored_read_and_deleted) {
@@ -97,19 +97,19 @@ TEST_F(CachesTest, a_version_is_not_reused_after_a_deletion_or_an_expiry) {
 
 TEST_F(CachesTest, each_key_of_a_batch_compare_and_swap_succeeds_or_fails_independently) {
   ASSERT_EQ(put("a", "1"), "1");
-  const auto swap = [this](const CommandKey& key) {
-    std::string said;
+  const auto swap = [this](const IdempotencyKey& key) {
+    std::string printed;
     const CasMany many{"default", {{"a", "2", 1, {}}, {"b", "2", 1, {}}, {"c", "2", 0, {}}}};
     caches.call(
-        many, {.key = key}, [&said](const Result<CasManyResult>& answer, const AnswerOrigin&) {
+        many, {.key = key}, [&printed](const Result<CasManyResult>& answer, const AnswerOrigin&) {
           for (const CasResult& each : answer.ok() ? answer->results : std::vector<CasResult>()) {
-            said += std::to_string(each.swapped) + std::to_string(each.version) + " ";
+            printed += std::to_string(each.swapped) + std::to_string(each.version) + " ";
           }
         });
-    return said;
+    return printed;
   };
-  EXPECT_EQ(swap(CommandKey::of("once")), "12 00 11 ");
-  EXPECT_EQ(swap(CommandKey::of("once")), "12 00 11 ") << "the same request";
+  EXPECT_EQ(swap(IdempotencyKey::of("once")), "12 00 11 ");
+  EXPECT_EQ(swap(IdempotencyKey::of("once")), "12 00 11 ") << "the same request";
   EXPECT_EQ(swap({}), "00 00 00 ");
   EXPECT_EQ(get("a"), "2");
   EXPECT_EQ(get("b"), "not_found");
@@ -127,7 +127,7 @@ TEST_F(CachesTest, a_batch_of_keys_may_span_many_groups) {
   }
   EXPECT_EQ(count(many), "50");
   EXPECT_EQ(ask(GetMany{"default", {"k7", "none", "k1"}},
-                [](const Entries& entries) {
+                [](const EntryList& entries) {
                   std::string all;
                   for (const Entry& entry : entries.entries) {
                     all += entry.version == 0 ? "-" : std::string(entry.value);
@@ -144,7 +144,7 @@ TEST_F(CachesTest, one_client_loads_a_value_and_the_others_wait) {
   EXPECT_EQ(load("a"), "load");
   EXPECT_EQ(load("a"), "wait");
   EXPECT_EQ(get("a"), "not_found") << "a mark is no value";
-  EXPECT_EQ(store("a", "1", LoadNumber(number.value() + 1)), "precondition_failed");
+  EXPECT_EQ(store("a", "1", LoadAttemptId(number.value() + 1)), "precondition_failed");
   EXPECT_EQ(store("a", "1", number), "stored");
   EXPECT_EQ(load("a"), "1");
 }
@@ -174,7 +174,7 @@ TEST_F(CachesTest, a_loaded_value_is_refused_if_the_key_was_written_during_the_l
 
 TEST_F(CachesTest, another_client_loads_the_value_after_the_load_lease_expires) {
   EXPECT_EQ(load("a", Duration::seconds(5)), "load");
-  const LoadNumber first = number;
+  const LoadAttemptId first = number;
   cluster.now = cluster.now + Duration::seconds(6);
   EXPECT_EQ(load("a"), "load");
   EXPECT_EQ(store("a", "old", first), "precondition_failed");

@@ -21,11 +21,11 @@ coherence::CacheableRead read_of(const state::Query& query, const kv::Get& get) 
 
 // Runs a GetMany as one Get per key, so that each can be served from this node's cache, and
 // combines the results.
-class GetManyFanOut final : public ManyReads, public std::enable_shared_from_this<GetManyFanOut> {
+class GetManyFanOut final : public ReadFanOut, public std::enable_shared_from_this<GetManyFanOut> {
  public:
   // REQUIRES: `query` is a GetMany with `keys` keys.
   GetManyFanOut(coherence::CacheFront& front, const state::Query& query, size_t keys, Done done)
-      : ManyReads(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
+      : ReadFanOut(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
     std::string_view bytes = body_;
     routing_ = take_routing(bytes);
     const Result<kv::Query> decoded = kv::decode_query(bytes);
@@ -108,7 +108,7 @@ PeekResult value_at_home(std::string& answer) {
   if (!found.ok()) {
     return PeekResult::kNothing;
   }
-  const bool has_value = found->state == HomeAnswer::State::kValue;
+  const bool has_value = found->state == HomeAnswer::KeyState::kValue;
   answer.erase(0, answer.size() - found->value.size());
   return has_value ? PeekResult::kFound : PeekResult::kAbsent;
 }

@@ -18,23 +18,23 @@
 #include "base/limits.h"
 #include "base/status.h"
 #include "coherence/front.h"
-#include "service/cache/regions.h"
+#include "service/cache/region_catalog.h"
 #include "state/proposer.h"
 
 namespace quorate::service::cache {
 
-// ManyReads: runs the reads of a multi-key call, with only a few in flight at a time.
+// ReadFanOut: runs the reads of a multi-key call, with only a few in flight at a time.
 //
 // A small request could need a huge amount of memory, for example by listing the key of an 8 MiB
 // value ten thousand times. So no further read starts once the results exceed
 // limits::kRequestBytesMax, or once a read has failed.
 
-class ManyReads {
+class ReadFanOut {
  public:
-  explicit ManyReads(size_t count) : count_(count) {}
-  virtual ~ManyReads() = default;
-  ManyReads(const ManyReads&) = delete;
-  ManyReads& operator=(const ManyReads&) = delete;
+  explicit ReadFanOut(size_t count) : count_(count) {}
+  virtual ~ReadFanOut() = default;
+  ReadFanOut(const ReadFanOut&) = delete;
+  ReadFanOut& operator=(const ReadFanOut&) = delete;
 
   // Starts reads up to the concurrency limit. Each completed read calls this function again,
   // possibly from inside start(). is_starting_ makes such a nested call return at once.
@@ -103,7 +103,7 @@ class CachingProposer final : public Proposer {
   }
   void add_listener(AppliedListener& listener) override { cluster_.add_listener(listener); }
   void remove_listener(AppliedListener& listener) override { cluster_.remove_listener(listener); }
-  [[nodiscard]] LocalRead read_if_leader(GroupId group, ServiceId service) override {
+  [[nodiscard]] LocalReadView read_if_leader(GroupId group, ServiceId service) override {
     return cluster_.read_if_leader(group, service);
   }
   [[nodiscard]] uint8_t active_level() const override { return cluster_.active_level(); }
@@ -113,7 +113,7 @@ class CachingProposer final : public Proposer {
   [[nodiscard]] bool is_short_of_memory(ServiceId service) const override {
     return cluster_.is_short_of_memory(service);
   }
-  [[nodiscard]] LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) override {
+  [[nodiscard]] LocalReadView read_here(GroupId group, ServiceId service, ReadMode mode) override {
     return cluster_.read_here(group, service, mode);
   }
   [[nodiscard]] uint32_t groups() const override { return cluster_.groups(); }

@@ -45,7 +45,7 @@ class LaggingCatalog final : public Proposer {
   void query(const state::Query& query, Done done) override {
     cluster_.query(query, std::move(done));
   }
-  LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) override {
+  LocalReadView read_here(GroupId group, ServiceId service, ReadMode mode) override {
     if (!group.none() || !copy_.has_value()) {
       return cluster_.read_here(group, service, mode);
     }
@@ -121,7 +121,7 @@ class HomeFront final : public coherence::CacheFront {
   void on_unsaved(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   void set_region(uint32_t, const coherence::RegionOptions&) override {}
   bool holds(coherence::LineId) const override { return false; }
-  coherence::NodeStats stats() const override { return {}; }
+  coherence::NodeCacheStats stats() const override { return {}; }
 
  private:
   struct WaitingCall {

@@ -9,13 +9,13 @@
 namespace quorate::service::cache {
 namespace {
 
-using coherence::Cacheable;
+using coherence::CacheableResponse;
 using coherence::TouchedLines;
 
 // Collects the keys that a command may write, so that their cached values can be invalidated.
-class TouchedKeys {
+class TouchedKeyCollector {
  public:
-  explicit TouchedKeys(TouchedLines& out) : out_(out) {}
+  explicit TouchedKeyCollector(TouchedLines& out) : out_(out) {}
 
   void operator()(const kv::Put& command) { add(command.keyspace, command.key); }
   // kv::RedisBatch is a batch of Redis commands. Of the Redis databases, only database 0 can be
@@ -94,11 +94,12 @@ void add_touched(std::string_view bytes, TouchedLines& touched) {
   }
   const Result<kv::Command> command = kv::decode_command(bytes);
   if (command.ok()) {
-    std::visit(TouchedKeys(touched), *command);
+    std::visit(TouchedKeyCollector(touched), *command);
   }
 }
 
-std::optional<Cacheable> cacheable(const AnyMachine& machine, std::string_view bytes, Stamp now) {
+std::optional<CacheableResponse> cacheable(const AnyMachine& machine, std::string_view bytes,
+                                           Stamp now) {
   const kv::State* const state = typed<kv::State>(&machine);
   const Result<kv::Query> query = kv::decode_query(bytes);
   const kv::Get* const get = query.ok() ? std::get_if<kv::Get>(&*query) : nullptr;
@@ -108,9 +109,9 @@ std::optional<Cacheable> cacheable(const AnyMachine& machine, std::string_view b
   const Stamp expires = state->get_more({get->keyspace, get->key, false}, now).expires;
   // Subtract plain integers: a key may expire in the year 9999, which would overflow a Duration.
   const int64_t left = expires.micros() - now.micros();
-  const bool is_forever = left >= Cacheable::kForever.micros();
-  return Cacheable{line_of(get->keyspace, get->key),
-                   is_forever ? Cacheable::kForever : Duration::micros(left)};
+  const bool is_forever = left >= CacheableResponse::kForever.micros();
+  return CacheableResponse{line_of(get->keyspace, get->key),
+                           is_forever ? CacheableResponse::kForever : Duration::micros(left)};
 }
 
 }  // namespace

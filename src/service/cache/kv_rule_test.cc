@@ -41,7 +41,7 @@ std::string touched_by(const kv::Command& command) {
   return keys;
 }
 
-std::string touched_by(const kv::Request& request) {
+std::string touched_by(const kv::TranslatedRequest& request) {
   return touched_by(kv::Command(kv::RedisTranslator(request).run()));
 }
 
@@ -107,10 +107,10 @@ TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
     const auto cacheable = kv_rule().cacheable(*machine, bytes, now + Duration::seconds(1));
     return cacheable.has_value() ? cacheable->left.millis() : -1;
   };
-  EXPECT_EQ(left(kv::Get{.key = "a"}), coherence::Cacheable::kForever.millis());
+  EXPECT_EQ(left(kv::Get{.key = "a"}), coherence::CacheableResponse::kForever.millis());
   EXPECT_EQ(left(kv::Get{.key = "b"}), 4'000);
-  EXPECT_EQ(left(kv::Get{.key = "c"}), coherence::Cacheable::kForever.millis());
-  EXPECT_EQ(left(kv::Get{.key = "none"}), coherence::Cacheable::kForever.millis());
+  EXPECT_EQ(left(kv::Get{.key = "c"}), coherence::CacheableResponse::kForever.millis());
+  EXPECT_EQ(left(kv::Get{.key = "none"}), coherence::CacheableResponse::kForever.millis());
   EXPECT_EQ(left(kv::Scan{}), -1);
 }
 
@@ -127,7 +127,7 @@ class Cluster final : public Proposer, public coherence::CacheFront {
     machine->query(query.body, Stamp::from_millis(1), answer);
     done(Status(), answer, {});
   }
-  LocalRead read_here(GroupId, ServiceId, ReadMode) override { return {}; }
+  LocalReadView read_here(GroupId, ServiceId, ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
 
@@ -141,7 +141,7 @@ class Cluster final : public Proposer, public coherence::CacheFront {
   void on_unsaved(UniqueFunction<void()>) override {}
   void set_region(uint32_t, const coherence::RegionOptions&) override {}
   [[nodiscard]] bool holds(LineId) const override { return false; }
-  [[nodiscard]] coherence::NodeStats stats() const override { return {}; }
+  [[nodiscard]] coherence::NodeCacheStats stats() const override { return {}; }
 
   std::unique_ptr<AnyMachine> machine = host<kv::State>();
   std::vector<LineId> through_front;

@@ -15,8 +15,8 @@
 #include "base/lifetime.h"
 #include "coherence/state.h"
 #include "kv/api.h"
-#include "service/cache/home_regions.h"
-#include "service/cache/regions.h"
+#include "service/cache/region_catalog.h"
+#include "service/cache/unlogged_regions.h"
 
 namespace quorate::service::cache {
 
@@ -26,7 +26,7 @@ class RegionMigrator {
 
   // `keys` and `homes` must outlive this object. No `done` callback runs after this object has been
   // destroyed.
-  RegionMigrator(kv::Api& keys, HomeRegions& homes) : keys_(keys), homes_(homes) {}
+  RegionMigrator(kv::Api& keys, UnloggedRegions& homes) : keys_(keys), homes_(homes) {}
   RegionMigrator(const RegionMigrator&) = delete;
   RegionMigrator& operator=(const RegionMigrator&) = delete;
 
@@ -40,7 +40,7 @@ class RegionMigrator {
   void tell_groups(const Region& region, coherence::RegionEpoch::RegionStage stage, Done done);
 
   kv::Api& keys_;
-  HomeRegions& homes_;
+  UnloggedRegions& homes_;
   ObjectLifetime lifetime_;
 };
 

@@ -60,7 +60,7 @@ struct Put {
       .text = "Store a value. Once the request has succeeded, no node serves the old value.",
       .http = "POST /v1/caches/{region}/put",
       .reply = "ok",
-      .said = "stored"};
+      .cli_text = "stored"};
   std::string_view region = {};
   std::string_view key = {};
   std::string_view value = {};
@@ -81,7 +81,7 @@ struct Delete {
                                  .text = "Delete values. Keys without a value are ignored.",
                                  .http = "POST /v1/caches/{region}/delete",
                                  .reply = "count",
-                                 .said = "deleted {count}"};
+                                 .cli_text = "deleted {count}"};
   std::string_view region = {};
   std::vector<std::string_view> keys = {};
   static void fields(auto& self, auto& io) {
@@ -103,7 +103,7 @@ struct Cas {
       .text = "Compare and swap: store the value if the key still has this version.",
       .http = "POST /v1/caches/{region}/cas",
       .reply = "swapped",
-      .said = "{swapped?stored:not stored, the key has another version}"};
+      .cli_text = "{swapped?stored:not stored, the key has another version}"};
   static constexpr Rule kVersion = {
       .text =
           "The expected version. 0 means that the key must have no value and no load in progress.",
@@ -169,7 +169,7 @@ struct PutMany {
                                  .http = "POST /v1/caches/{region}/put_many",
                                  .word = "putmany",
                                  .reply = "count",
-                                 .said = "stored {count}"};
+                                 .cli_text = "stored {count}"};
   struct Item {
     std::string_view key = {};
     std::string_view value = {};
@@ -236,13 +236,13 @@ struct CompleteLoad {
           "since load, or if the lease has expired.",
       .http = "POST /v1/caches/{region}/store",
       .reply = "ok",
-      .said = "stored"};
+      .cli_text = "stored"};
   static constexpr Rule kLoad = {
       .min = 1, .text = "The token from the 'load' response.", .example = "17"};
   std::string_view region = {};
   std::string_view key = {};
   std::string_view value = {};
-  LoadNumber load = {};
+  LoadAttemptId load = {};
   Duration ttl = {};
   static void fields(auto& self, auto& io) {
     io("region", self.region, kRegion);
@@ -262,7 +262,7 @@ struct Invalidate {
                                  .rights = rights::kWrite | rights::kDangerous,
                                  .http = "POST /v1/caches/{region}/invalidate",
                                  .reply = "count",
-                                 .said = "deleted {count}"};
+                                 .cli_text = "deleted {count}"};
   static constexpr Rule kPrefix = {.min = 1,
                                    .max = limits::kKeyBytesMax,
                                    .text = "The prefix of the keys.",
@@ -295,7 +295,7 @@ struct Get {
 };
 
 struct GetMany {
-  using Answer = Entries;
+  using Answer = EntryList;
   static constexpr Verb kVerb = {
       .name = "get_many",
       .text = "Return the current values of many keys. Each key is read separately.",
@@ -321,7 +321,7 @@ inline constexpr Rule kOwnRegion = {.min = 1,
                                     .max = limits::kNameBytesMax,
                                     .text = kRegion.text,
                                     .example = R"("sessions")",
-                                    .resource = Resource::kName};
+                                    .resource = ResourceRole::kName};
 
 // Requires the admin right for all regions. It checks the empty name, which only a right without a
 // name prefix matches. Region settings need this protection because they decide where a whole
@@ -337,7 +337,7 @@ struct Configure {
       .http = "PUT /v1/caches/{region}",
       .word = "set",
       .reply = "ok",
-      .said = "{created?created:changed}"};
+      .cli_text = "{created?created:changed}"};
   static constexpr Rule kEntries = {
       .min = 1,
       .text = "Maximum number of values that each node caches (default: 100000).",
@@ -399,7 +399,7 @@ struct Drop {
       .rights = rights::kAdmin,
       .http = "DELETE /v1/caches/{region}",
       .reply = "ok",
-      .said = "removed"};
+      .cli_text = "removed"};
   static constexpr Rule kForce = {
       .text = "Discard the values that have not been saved to the backing store yet."};
   std::string_view region = {};

@@ -10,15 +10,15 @@
 #include "base/lifetime.h"
 #include "coherence/front.h"
 #include "coherence/home_store.h"
-#include "service/cache/home_regions.h"
-#include "service/cache/regions.h"
+#include "service/cache/region_catalog.h"
+#include "service/cache/unlogged_regions.h"
 #include "verb/polled.h"
 
 namespace quorate::service::cache {
 
 class WriteBackFlusher final : public Polled {
  public:
-  WriteBackFlusher(Proposer& node, Regions& regions, HomeRegions& homes)
+  WriteBackFlusher(Proposer& node, RegionCatalog& regions, UnloggedRegions& homes)
       : node_(node), regions_(regions), homes_(homes) {}
   WriteBackFlusher(const WriteBackFlusher&) = delete;
   WriteBackFlusher& operator=(const WriteBackFlusher&) = delete;
@@ -42,8 +42,8 @@ class WriteBackFlusher final : public Polled {
   void save(const Region& region, const DirtyValue& write, BackingStore::Saved done);
 
   Proposer& node_;
-  Regions& regions_;
-  HomeRegions& homes_;
+  RegionCatalog& regions_;
+  UnloggedRegions& homes_;
   coherence::CacheFront* front_ = nullptr;
   UniqueFunction<void()> wake_;
   Instant next_ = Instant::never();

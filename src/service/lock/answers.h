@@ -41,9 +41,9 @@ inline constexpr Rule kLeaseEnd = {.left = "lease_left"};
 inline constexpr Rule kDeadline = {.left = "wait_left"};
 inline constexpr Rule kIfAny = {.omit_default = true};
 
-struct OwnerLease {         // the result of OpenOwner and Renew
-  OwnerNumber number = {};  // changes if the owner expires and is opened again
-  bool opened = false;      // true if the command created the owner
+struct OwnerLease {              // the result of OpenOwner and Renew
+  OwnerIncarnation number = {};  // changes if the owner expires and is opened again
+  bool opened = false;           // true if the command created the owner
   Stamp lease_end = {};
   uint64_t broken = 0;  // how many locks have been force-released from this owner by Break
   static void fields(auto& self, auto& io) {
@@ -162,8 +162,8 @@ inline WaitStatus::ClientForm WaitStatus::shown() const { return {*this}; }
 
 struct HeartbeatResult {
   struct LeaseStatus {
-    OwnerNumber number = {};  // none if the owner does not exist or has expired
-    Stamp lease_end = {};     // expiry time if no further heartbeat arrives
+    OwnerIncarnation number = {};  // none if the owner does not exist or has expired
+    Stamp lease_end = {};          // expiry time if no further heartbeat arrives
     // Number of locks that an operator has force-released from this owner; if it grows, the client
     // must check which locks it still holds.
     uint64_t broken = 0;
@@ -299,7 +299,7 @@ struct HeldLock {
 };
 
 struct OwnerDetails {  // the result of the query GetOwner
-  OwnerNumber number = {};
+  OwnerIncarnation number = {};
   Duration lease = {};
   bool is_transient = false;  // the owner is removed when it releases its last lock
   uint64_t held_count = 0;
@@ -360,7 +360,7 @@ inline OwnerDetails::ClientForm OwnerDetails::shown() const {
   return shown;
 }
 
-struct Usage {  // the result of the query Stats
+struct LockStats {  // the result of the query Stats
   static constexpr Rule kLocks = {.text = "Locks in use.", .metric = "locks"};
   static constexpr Rule kHolds = {.text = "Locks currently held, counted once for each holder.",
                                   .metric = "holds"};
@@ -409,7 +409,7 @@ struct Usage {  // the result of the query Stats
     io("deadlocks_detected", self.deadlocks_detected, kDetected);
     io("deadlocks_resolved", self.deadlocks_resolved, kResolved);
   }
-  bool operator==(const Usage&) const = default;
+  bool operator==(const LockStats&) const = default;
 };
 
 // ---- the wait-for graph, as groups send it to the deadlock detector (detector.h)
@@ -476,7 +476,7 @@ struct WaitGraphPage {  // the result of the query GetWaitEdges
 
 using Answer = std::variant<Status, OwnerLease, CloseResult, AcquireResult, ReleaseResult,
                             CancelResult, BreakResult, ExpireResult, WaitStatus, LockDetails,
-                            LockPage, OwnerDetails, Usage, HeartbeatResult, WaitGraphPage>;
+                            LockPage, OwnerDetails, LockStats, HeartbeatResult, WaitGraphPage>;
 
 [[nodiscard]] inline std::string_view name_of(Mode mode) {
   return kNamesOf<Mode>[static_cast<size_t>(mode)];

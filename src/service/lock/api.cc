@@ -280,8 +280,8 @@ void Api::check_waits(GroupId group, bool at_all) {
     return;
   }
   GroupWaits& waits = found->second;
-  const LocalRead here = proposer().read_here(group, ServiceId::kLock,
-                                              {.consistency = Consistency::kEventual, .bound = {}});
+  const LocalReadView here = proposer().read_here(
+      group, ServiceId::kLock, {.consistency = Consistency::kEventual, .bound = {}});
   const State* const state = typed<State>(here.machine);
   waits.is_remote = state == nullptr;
   if (waits.is_remote) {
@@ -331,7 +331,7 @@ void Api::end_overdue(const GroupWaits& waits, Instant now) {
   }
 }
 
-void Api::check_wait(uint64_t id, const State& state, const LocalRead& here) {
+void Api::check_wait(uint64_t id, const State& state, const LocalReadView& here) {
   const AnswerOrigin& origin = here.origin;
   const Kept waiting = waits_.at(id);
   WaitStatus status;

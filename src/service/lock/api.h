@@ -131,7 +131,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   // page, starting after the name `after`.
   void give_back(const Kept& waiting, Token granted, std::string_view after = {});
   void check_waits(GroupId group, bool at_all);
-  void check_wait(uint64_t id, const State& state, const LocalRead& here);
+  void check_wait(uint64_t id, const State& state, const LocalReadView& here);
   void ask_leader(GroupWaits& waits);
   void on_leader(uint64_t id, const Result<WaitStatus>& answer, const AnswerOrigin& origin);
   void handle_status(uint64_t id, const WaitStatus& status, const AnswerOrigin& origin, Stamp now);

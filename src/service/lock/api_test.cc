@@ -23,11 +23,11 @@ class LockApiTest : public ::testing::Test {
   static Acquire x_for(std::string_view owner) {
     return {who(owner), {{.name = "x"}}, Duration::seconds(10), Duration::seconds(5)};
   }
-  uint64_t wait(std::string_view owner, std::string& said) {
+  uint64_t wait(std::string_view owner, std::string& printed) {
     return api.call(x_for(owner), {},
-                    [&said](const Result<AcquireResult>& acquired, const AnswerOrigin&) {
-                      said = acquired.ok() ? "token " + std::to_string(acquired->token.value())
-                                           : acquired.status().to_string();
+                    [&printed](const Result<AcquireResult>& acquired, const AnswerOrigin&) {
+                      printed = acquired.ok() ? "token " + std::to_string(acquired->token.value())
+                                              : acquired.status().to_string();
                     });
   }
   // Gets the machine's immediate answer: a queued acquire does not block here.
@@ -40,10 +40,10 @@ class LockApiTest : public ::testing::Test {
       EXPECT_TRUE(answer.ok()) << answer.status().to_string();
     });
   }
-  Usage usage() {
-    Usage found;
+  LockStats usage() {
+    LockStats found;
     api.call(Stats{}, {},
-             [&found](const Result<Usage>& usage, const AnswerOrigin&) { found = *usage; });
+             [&found](const Result<LockStats>& usage, const AnswerOrigin&) { found = *usage; });
     return found;
   }
   void poll(int times = 1) {
@@ -168,13 +168,13 @@ TEST_F(LockApiTest, the_victim_of_a_deadlock_across_groups_receives_the_cycle) {
 TEST_F(LockApiTest, heartbeats_that_arrive_while_one_is_in_flight_are_batched) {
   (void)wait("a", a);
   group.holds_heartbeats = true;
-  std::string said;
+  std::string printed;
   const auto beat = [&](std::string_view owner) {
     api.call(Renew{who(owner)}, {},
-             [&said, owner](const Result<OwnerLease>& owned, const AnswerOrigin&) {
-               said += std::string(owner) + " " +
-                       std::string(owned.ok() ? "lives" : row_of(owned.status().code()).name) +
-                       ", ";
+             [&printed, owner](const Result<OwnerLease>& owned, const AnswerOrigin&) {
+               printed += std::string(owner) + " " +
+                          std::string(owned.ok() ? "lives" : row_of(owned.status().code()).name) +
+                          ", ";
              });
   };
   beat("a");
@@ -183,15 +183,15 @@ TEST_F(LockApiTest, heartbeats_that_arrive_while_one_is_in_flight_are_batched) {
   EXPECT_EQ(group.heartbeats, 1u);
   EXPECT_LT(group.heartbeat_timeout, Duration::millis(500)) << "a lease may last a second";
   group.held[0]();
-  EXPECT_EQ(said, "a lives, ");
+  EXPECT_EQ(printed, "a lives, ");
   EXPECT_EQ(group.heartbeats, 2u);
   group.injected_error = Status(Code::kUnavailable, "no leader");
   beat("c");
   group.held[1]();
-  EXPECT_EQ(said, "a lives, b unavailable, a unavailable, ");
+  EXPECT_EQ(printed, "a lives, b unavailable, a unavailable, ");
   group.injected_error = {};
   group.held[2]();
-  EXPECT_EQ(said, "a lives, b unavailable, a unavailable, c lease_lost, ");
+  EXPECT_EQ(printed, "a lives, b unavailable, a unavailable, c lease_lost, ");
 }
 
 TEST_F(LockApiTest, a_renewal_is_a_heartbeat_and_writes_no_log_entry) {
@@ -203,7 +203,7 @@ TEST_F(LockApiTest, a_renewal_is_a_heartbeat_and_writes_no_log_entry) {
   };
   api.call(Renew{who("a")}, {}, keep);
   const Stamp end = group.now + Duration::millis(6'250);
-  EXPECT_EQ(response, (OwnerLease{OwnerNumber(1), false, end}));
+  EXPECT_EQ(response, (OwnerLease{OwnerIncarnation(1), false, end}));
   EXPECT_EQ(group.index, before);
   EXPECT_EQ(group.heartbeats, 1u);
   group.now = group.now + Duration::seconds(3);
@@ -373,10 +373,10 @@ TEST_F(LockApiTest, cancelling_a_superseded_call_does_not_affect_its_successor) 
 
 TEST_F(LockApiTest, each_retry_with_the_same_idempotency_key_gets_a_response) {
   (void)wait("a", a);
-  std::vector<std::string> said(3);
+  std::vector<std::string> printed(3);
   std::vector<uint64_t> ids;
-  for (std::string& each : said) {
-    ids.push_back(api.call(x_for("b"), {.key = CommandKey::of("k")},
+  for (std::string& each : printed) {
+    ids.push_back(api.call(x_for("b"), {.key = IdempotencyKey::of("k")},
                            [&each](const Result<AcquireResult>& acquired, const AnswerOrigin&) {
                              each = acquired.ok() ? "granted" : acquired.status().to_string();
                            }));
@@ -384,7 +384,7 @@ TEST_F(LockApiTest, each_retry_with_the_same_idempotency_key_gets_a_response) {
   api.give_up(ids.front());
   release("a");
   poll();
-  EXPECT_EQ(said, (std::vector<std::string>{"", "granted", "granted"}));
+  EXPECT_EQ(printed, (std::vector<std::string>{"", "granted", "granted"}));
 }
 
 // The client gives up while its acquire is in flight, and the acquire is applied afterwards.
@@ -406,7 +406,7 @@ TEST_F(LockApiTest, a_lock_granted_to_a_cancelled_waiter_is_released) {
   EXPECT_EQ(usage().holds, 1u);
   group.holds_commands = true;
   const Acquire repeatable{who("c"), {{.name = "y"}}, Duration(), Duration::seconds(5)};
-  arrive(api.call(repeatable, {.key = CommandKey::of("c")},
+  arrive(api.call(repeatable, {.key = IdempotencyKey::of("c")},
                   [](const Result<AcquireResult>&, const AnswerOrigin&) { FAIL(); }));
   EXPECT_EQ(usage().holds, 2u) << "whoever repeats it is told of its grant";
   EXPECT_EQ(b, "");

@@ -40,7 +40,7 @@ struct WaitStatus;
 struct LockDetails;
 struct LockPage;
 struct OwnerDetails;
-struct Usage;
+struct LockStats;
 struct HeartbeatResult;
 
 // Identifies a queued lock request, so that the client can resume or cancel that wait. Tickets
@@ -48,7 +48,7 @@ struct HeartbeatResult;
 // ticket but keeps its place in the queues.
 using Ticket = StrongInteger<struct TicketTag>;
 // Identifies one incarnation of an owner. A later owner with the same name gets a new number.
-using OwnerNumber = StrongInteger<struct OwnerNumberTag>;
+using OwnerIncarnation = StrongInteger<struct OwnerNumberTag>;
 
 enum class Mode : uint8_t {
   kShared = 0,
@@ -59,17 +59,17 @@ enum class Mode : uint8_t {
 inline constexpr Rule kDomain = {
     .max = limits::kKeyspacesMax,
     .text = "The lock domain, a numbered namespace for locks and owners (default: 0).",
-    .resource = Resource::kScope};
+    .resource = ResourceRole::kScope};
 inline constexpr Rule kOwner = {.min = 1,
                                 .max = limits::kNameBytesMax,
                                 .text = "Name of the owner: any bytes.",
                                 .example = R"("worker-7")",
-                                .resource = Resource::kName};
+                                .resource = ResourceRole::kName};
 inline constexpr Rule kLockName = {.min = 1,
                                    .max = limits::kLockNameBytesMax,
                                    .text = "Name of the lock: any bytes.",
                                    .example = R"("accounts/7")",
-                                   .resource = Resource::kName};
+                                   .resource = ResourceRole::kName};
 // The default lease of an owner. It is long enough for interactive use with curl.
 inline constexpr uint64_t kLeasePresetMillis = 30'000;
 inline constexpr Rule kOwnerLease = {
@@ -116,7 +116,7 @@ struct OpenOwner {
       .text = "Create an owner (the identity that holds locks), or renew it with this lease.",
       .rights = rights::kWrite,
       .http = "PUT /v1/lock-owners/{owner...}",
-      .said = "{opened?opened:renewed}",
+      .cli_text = "{opened?opened:renewed}",
       .details =
           "The owner expires, and its locks are released, if it is not renewed within its "
           "lease."};
@@ -137,7 +137,7 @@ struct Renew {
       .text = "Renew the lease of an owner.",
       .rights = rights::kWrite,
       .http = "POST /v1/lock-owners/{owner...}/renew",
-      .said = "renewed",
+      .cli_text = "renewed",
       .details =
           "The response is lease_lost if the owner has expired. `broken` counts the locks that the "
           "owner has lost through a forced release (`break`)."};
@@ -154,7 +154,7 @@ struct CloseOwner {
                                  .rights = rights::kWrite,
                                  .http = "DELETE /v1/lock-owners/{owner...}",
                                  .reply = "released",
-                                 .said = "released {released} lock(s)"};
+                                 .cli_text = "released {released} lock(s)"};
   OwnerRef who = {};
   static constexpr void fields(auto& self, auto& io) { io("", self.who); }
   bool operator==(const CloseOwner&) const = default;
@@ -168,7 +168,7 @@ struct Cancel {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/lock-owners/{owner...}/cancel",
                                  .reply = "cancelled",
-                                 .said = "{cancelled?cancelled:it was not waiting}"};
+                                 .cli_text = "{cancelled?cancelled:it was not waiting}"};
   static constexpr Rule kTicket = {
       .text = "Cancel the request only if it got this ticket when it was queued.", .example = "18"};
   OwnerRef who = {};
@@ -211,7 +211,7 @@ struct Acquire {
                                   .text = "The locks.",
                                   .example = R"([{"name":"a"},{"name":"b","mode":"shared"},)"
                                              R"({"name":"slots","permits":2,"limit":10}])",
-                                  .resource = Resource::kName};
+                                  .resource = ResourceRole::kName};
   static constexpr Rule kTicket = {.text =
                                        "Resume the queued request that returned this ticket. If "
                                        "the lock was granted meanwhile, return the grant.",
@@ -398,7 +398,7 @@ struct Break {
       .text = "Force-release a lock, whoever holds it.",
       .rights = rights::kAdmin,
       .http = "POST /v1/locks/{name...}/break",
-      .said = "taken from {count} holder(s)",
+      .cli_text = "taken from {count} holder(s)",
       .details =
           "Use this only if you know that the holders are gone. A holder that still runs may "
           "continue to write: only fencing tokens prevent that. Requires the admin right for the "

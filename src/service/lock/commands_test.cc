@@ -60,7 +60,7 @@ std::vector<Answer> answers() {
   const Stamp end = Stamp::from_micros(99);
   const WaitStatus wait{WaitState::kTimedOut, Ticket(4), Token(5), 6, end, end, "c"};
   return {Status(Code::kDeadlock, "a waits for x of a"),
-          OwnerLease{OwnerNumber(3), true, end, 300},
+          OwnerLease{OwnerIncarnation(3), true, end, 300},
           CloseResult{4},
           AcquireResult{.granted = true, .token = Token(300), .lease_end = end},
           AcquireResult{.ticket = Ticket(2), .ahead = 1, .deadline = end, .lease_end = end},
@@ -78,7 +78,7 @@ std::vector<Answer> answers() {
                       Duration::millis(3),
                       Duration::seconds(4)},
           LockPage{{{"x", Mode::kExclusive, 0, 0, 1, 2, "a", Token(7)}}, true},
-          OwnerDetails{OwnerNumber(1),
+          OwnerDetails{OwnerIncarnation(1),
                        Duration::seconds(2),
                        true,
                        1,
@@ -86,8 +86,8 @@ std::vector<Answer> answers() {
                        wait,
                        {"y", "z"},
                        2},
-          Usage{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11},
-          HeartbeatResult{{{OwnerNumber(3), end, 1}, {}}},
+          LockStats{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11},
+          HeartbeatResult{{{OwnerIncarnation(3), end, 1}, {}}},
           WaitGraphPage{
               {{kWho, Ticket(2), end, {{"x", 0, 0, {{"p", 0}}}, {"s", 1, 2, {{"q", 2}}}}}}, true}};
 }

@@ -78,11 +78,11 @@ std::set<std::string> DeadlockGraph::stuck() const {
       return blockers == 0 && permits + item->permits <= item->limit;
     }
   };
-  struct Client {
+  struct OwnerVertex {
     size_t unserved = 0;
     std::vector<std::pair<Request*, uint64_t>> blocks = {};  // with the permits that it holds
   };
-  std::map<std::string_view, Client> waiters;
+  std::map<std::string_view, OwnerVertex> waiters;
   std::deque<Request> requests;
   for (const auto& [key, wait] : waits_) {
     waiters.try_emplace(key.first);
@@ -104,7 +104,7 @@ std::set<std::string> DeadlockGraph::stuck() const {
       ++waiters.at(request.owner).unserved;
     }
   }
-  std::vector<const Client*> free;
+  std::vector<const OwnerVertex*> free;
   for (const auto& [name, waiter] : waiters) {
     if (waiter.unserved == 0) {
       free.push_back(&waiter);
@@ -261,7 +261,7 @@ void DeadlockDetector::on_applied(GroupId group) {
   if (has_changes_) {
     return;
   }
-  const LocalRead here = proposer_.read_if_leader(group, ServiceId::kLock);
+  const LocalReadView here = proposer_.read_if_leader(group, ServiceId::kLock);
   const State* const state = typed<State>(here.machine);
   if (state == nullptr || !state->has_waits()) {
     return;
@@ -325,7 +325,7 @@ void DeadlockDetector::poll(Instant now) {
   for (uint32_t number = 0; number < proposer_.groups(); ++number) {
     // The groups take turns at going first, because one of them can fill a whole search.
     const GroupId group(static_cast<uint32_t>(1 + (number + last_search_) % proposer_.groups()));
-    const LocalRead here = proposer_.read_if_leader(group, ServiceId::kLock);
+    const LocalReadView here = proposer_.read_if_leader(group, ServiceId::kLock);
     const State* const state = typed<State>(here.machine);
     if (state == nullptr || !state->has_waits()) {
       // A leader's state is also unreadable while a long command is paused.

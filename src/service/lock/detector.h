@@ -161,7 +161,7 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
     // After this time, a deadlock search is abandoned.
     Duration search_timeout = Duration::seconds(1);
   };
-  struct Counts {
+  struct SearchCounters {
     static constexpr Rule kSearches = {
         .text = "Searches for deadlocks that span several lock domains.",
         .metric = "probes",
@@ -192,8 +192,8 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override;
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
-  void report(FieldSink& sink) const override { Printable(counts_).print(sink); }
-  [[nodiscard]] const Counts& counts() const { return counts_; }
+  void report(FieldSink& sink) const override { AnyAnswerRef(counts_).print(sink); }
+  [[nodiscard]] const SearchCounters& counts() const { return counts_; }
 
  private:
   // The schedule of deadlock searches for one group that this node leads. `young` lists the blocked
@@ -270,7 +270,7 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
   Instant rests_until_ = {};  // no search begins before this time
   size_t questions_ = 0;      // queries in flight
   bool has_changes_ = false;  // a wait has begun or ended since the last poll
-  Counts counts_;
+  SearchCounters counts_;
   ObjectLifetime lifetime_;
 };
 

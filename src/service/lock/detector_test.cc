@@ -49,7 +49,7 @@ class Groups final : public NotifyingProposer, public AnswerSink {
     }
     answer(query, std::move(done));
   }
-  LocalRead read_here(GroupId group, ServiceId service, ReadMode) override {
+  LocalReadView read_here(GroupId group, ServiceId service, ReadMode) override {
     const AnyMachine* const here =
         led_elsewhere.contains(group) ? nullptr : machine(group).service(service);
     return {here, now, {group, index_, {}, NodeId(1)}};
@@ -126,7 +126,7 @@ class DetectorTest : public ::testing::Test {
   [[nodiscard]] std::string wait_of(uint32_t domain, std::string_view owner) {
     std::string body;
     write_verb<Query>(Query(GetWait{who(domain, owner)}), body);
-    std::string said;
+    std::string printed;
     const state::Query query{.group = Groups::group_of(DomainId(domain)),
                              .service = ServiceId::kLock,
                              .mode = {},
@@ -134,10 +134,11 @@ class DetectorTest : public ::testing::Test {
     groups.query(query, [&](const Status&, std::string_view bytes, const AnswerOrigin&) {
       const Answer answer = read_answer<Answer>(bytes);
       const WaitStatus* const status = std::get_if<WaitStatus>(&answer);
-      said = status == nullptr ? "lost" : std::string(name_of(status->state));
-      said += status == nullptr || status->cycle.empty() ? "" : ": " + std::string(status->cycle);
+      printed = status == nullptr ? "lost" : std::string(name_of(status->state));
+      printed +=
+          status == nullptr || status->cycle.empty() ? "" : ": " + std::string(status->cycle);
     });
-    return said;
+    return printed;
   }
   void pass(Duration time) {
     now = now + time;

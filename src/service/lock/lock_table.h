@@ -36,10 +36,10 @@ struct Owner;
 // The sort key of a waiter in a lock's queue. Upgrades sort first, to avoid a deadlock: the
 // upgrading owner still holds the lock in shared mode, so an exclusive request ahead of it could
 // never be granted.
-struct QueueKey {
+struct WaiterSortKey {
   uint8_t rank = 1;    // 0 for an upgrade, 1 for any other request
   Ticket ticket = {};  // Wait::place, the ticket of the owner's first request
-  auto operator<=>(const QueueKey&) const = default;
+  auto operator<=>(const WaiterSortKey&) const = default;
 };
 
 struct Hold {
@@ -61,15 +61,15 @@ struct Lock {
   std::string_view name = {};  // points into the key of the map
   uint64_t limit = 0;          // total permits of a semaphore; 0 for a lock
   uint64_t used = 0;           // permits in use
-  std::map<OwnerNumber, Hold> holds = {};
-  std::map<QueueKey, QueuedRequest> queue = {};
-  std::set<QueueKey> exclusives = {};  // the exclusive waiters in `queue`, for fast lookup
+  std::map<OwnerIncarnation, Hold> holds = {};
+  std::map<WaiterSortKey, QueuedRequest> queue = {};
+  std::set<WaiterSortKey> exclusives = {};  // the exclusive waiters in `queue`, for fast lookup
   // True while the lock is in State::touched_, the list of locks whose waiters the current command
   // may have unblocked. The flag keeps it from being added twice.
   bool is_touched = false;
   // The last of the shared waiters at the front of `queue` that a command has found to be blocked,
   // and the number of that command (State::command_number_).
-  QueueKey scanned_through = {};
+  WaiterSortKey scanned_through = {};
   uint64_t scanned_in = 0;
   // For a semaphore, the last deadlock search that has listed all its holders (see Owner::seen_in).
   mutable uint64_t listed_in = 0;
@@ -95,13 +95,15 @@ struct Wait {
   std::string cycle = {};            // describes the cycle if the state is kDeadlock
   size_t blocked_item = 0;           // a hint: the item that could not be granted at the last check
   [[nodiscard]] bool is_waiting() const { return state == WaitState::kWaiting; }
-  [[nodiscard]] QueueKey key() const { return {static_cast<uint8_t>(is_upgrade ? 0 : 1), place}; }
+  [[nodiscard]] WaiterSortKey key() const {
+    return {static_cast<uint8_t>(is_upgrade ? 0 : 1), place};
+  }
 };
 
 struct Owner {
   DomainId domain = {};
   std::string_view name = {};  // points into the key of the map
-  OwnerNumber number = {};
+  OwnerIncarnation number = {};
   Duration lease = {};
   Stamp lease_end = {};
   bool is_transient = false;
@@ -150,12 +152,12 @@ class HoldTimes {
   // The maximum number of name prefixes; the least recently updated one is evicted.
   static constexpr size_t kKindsMax = 256;
   static constexpr size_t kHoldsMax = 128;  // number of recent samples per name prefix
-  struct Kind {
+  struct DurationSamples {
     std::vector<uint32_t> millis = {};
     uint64_t count = 0;
     uint64_t last = 0;  // value of added_ at the newest sample, for LRU eviction
   };
-  std::map<NameKey, Kind, NameOrder> kinds_;
+  std::map<NameKey, DurationSamples, NameOrder> kinds_;
   uint64_t added_ = 0;
 };
 

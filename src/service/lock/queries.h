@@ -59,7 +59,7 @@ struct List {
                                  .page = "locks"};
   static constexpr Rule kPrefix = {.max = limits::kLockNameBytesMax,
                                    .text = "Only names with this prefix.",
-                                   .resource = Resource::kName};
+                                   .resource = ResourceRole::kName};
   static constexpr Rule kAfter = {.max = limits::kLockNameBytesMax,
                                   .text = "Continue after this name."};
   static constexpr Rule kLimit = {.text = "Maximum number of locks to return (default: 1000).",
@@ -96,7 +96,7 @@ struct GetOwner {
 
 // Returns statistics for the whole group.
 struct Stats {
-  using Answer = lock::Usage;
+  using Answer = lock::LockStats;
   static constexpr Verb kVerb = {.name = "stats",
                                  .text = "Show how many locks, owners and waits there are.",
                                  .rights = 0,
@@ -104,7 +104,7 @@ struct Stats {
   static constexpr Rule kWhere = {.max = limits::kKeyspacesMax,
                                   .text = kDomain.text,
                                   .is_local = true,
-                                  .resource = Resource::kScope};
+                                  .resource = ResourceRole::kScope};
   DomainId domain = {};  // selects the group to ask; the statistics cover all its domains
   static void fields(auto& self, auto& io) { io("domain", self.domain, kWhere); }
   void need(auto&) const {}  // no rights needed: any caller may read metrics
@@ -116,7 +116,7 @@ struct Stats {
 struct Heartbeat {
   using Answer = lock::HeartbeatResult;
   static constexpr Rule kOwners = {.max = limits::kLockHeartbeatOwnersMax,
-                                   .resource = Resource::kName};
+                                   .resource = ResourceRole::kName};
   std::vector<OwnerRef> owners = {};
   static void fields(auto& self, auto& io) { io("owners", self.owners, kOwners); }
   bool operator==(const Heartbeat&) const = default;

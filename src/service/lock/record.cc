@@ -52,7 +52,7 @@ void write_wait(Writer& writer, const Wait& wait) {
 }
 
 void read_item(Reader& reader, OwnerRecord& owner) {
-  ItemRecord& item = owner.items.emplace_back();
+  WaitItemRecord& item = owner.items.emplace_back();
   item.name = reader.bytes();
   read_enum(reader, Mode::kPermits, item.mode);
   item.permits = reader.varint();
@@ -90,7 +90,7 @@ void read_wait(Reader& reader, OwnerRecord& owner) {
 }  // namespace
 
 void encode_owner(const Owner& owner, std::string& record) {
-  ShortWriter<48> numbers;
+  FixedBufferWriter<48> numbers;
   numbers.id(owner.number);
   numbers.varint(static_cast<uint64_t>(owner.lease.micros()));
   numbers.u64(static_cast<uint64_t>(owner.lease_end.micros()));
@@ -108,7 +108,7 @@ void encode_owner(const Owner& owner, std::string& record) {
 }
 
 void encode_hold(const Lock& lock, const Hold& hold, std::string& record) {
-  ShortWriter<48> numbers;
+  FixedBufferWriter<48> numbers;
   numbers.u8(static_cast<uint8_t>(hold.mode));
   numbers.varint(hold.count);
   numbers.id(hold.token);
@@ -117,7 +117,7 @@ void encode_hold(const Lock& lock, const Hold& hold, std::string& record) {
   numbers.move_to(record);
 }
 
-bool parse_key(std::string_view key, KeyParts& parts) {
+bool parse_key(std::string_view key, ParsedTableKey& parts) {
   Reader reader(key);
   const uint64_t prefix = reader.varint();
   parts.domain = DomainId(static_cast<uint32_t>(prefix >> 1));
@@ -130,7 +130,7 @@ bool parse_key(std::string_view key, KeyParts& parts) {
 
 bool parse_owner(std::string_view record, OwnerRecord& owner) {
   Reader reader(record);
-  owner.number = reader.id<OwnerNumber>();
+  owner.number = reader.id<OwnerIncarnation>();
   owner.lease = read_duration(reader);
   owner.lease_end = reader.stamp();
   const uint8_t flags = reader.u8();

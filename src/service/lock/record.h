@@ -79,14 +79,14 @@ class TableKey {
   return std::string(TableKey(who.domain, who.owner).view());
 }
 
-struct KeyParts {
+struct ParsedTableKey {
   DomainId domain = {};
   bool is_hold = false;
   std::string_view owner = {};
   std::string_view name = {};  // set only for a hold
 };
 
-struct ItemRecord {
+struct WaitItemRecord {
   std::string_view name = {};
   Mode mode = Mode::kShared;
   uint64_t permits = 0;
@@ -94,13 +94,13 @@ struct ItemRecord {
 };
 
 struct OwnerRecord {
-  OwnerNumber number = {};
+  OwnerIncarnation number = {};
   Duration lease = {};
   Stamp lease_end = {};
   bool is_transient = false;
   uint64_t broken = 0;
   Wait wait = {};  // `wait.items` is empty; `items` below names the locks instead
-  std::vector<ItemRecord> items = {};
+  std::vector<WaitItemRecord> items = {};
 };
 
 struct HoldRecord {
@@ -116,7 +116,7 @@ void encode_owner(const Owner& owner, std::string& record);
 void encode_hold(const Lock& lock, const Hold& hold, std::string& record);
 
 // These functions parse untrusted snapshot data. They return false if it is malformed.
-[[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
+[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parts);
 [[nodiscard]] bool parse_owner(std::string_view record, OwnerRecord& owner);
 [[nodiscard]] bool parse_hold(std::string_view record, HoldRecord& hold);
 

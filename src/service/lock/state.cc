@@ -295,7 +295,7 @@ Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
     return not_free();
   }
   note_ended(owner);
-  remove_due(DueKind::kWait, owner, owner.wait.deadline);
+  remove_due(DeadlineKind::kWait, owner, owner.wait.deadline);
   owner.wait.ticket = Ticket(++numbers_.last_number);
   owner.wait.deadline = at + wait;
   for (const WaitItem& item : owner.wait.items) {  // the cost of ahead_of()
@@ -311,7 +311,7 @@ Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
 // request is queued. REQUIRES: the owner's wait is in the queues and has a new ticket.
 Answer State::go_on_waiting(Owner& owner, Duration lease, Stamp at) {
   note_waiting(owner);
-  add_due(DueKind::kWait, owner, owner.wait.deadline);
+  add_due(DeadlineKind::kWait, owner, owner.wait.deadline);
   lengthen(owner, lease);
   renew(owner, at);
   if (owner.is_transient) {
@@ -604,7 +604,7 @@ void State::save(const Lock& lock, const Hold& hold) {
 
 // Returns false if the owner is already in the queue of this lock.
 bool State::enqueue(Owner& owner, const WaitItem& item) {
-  const QueueKey key = owner.wait.key();
+  const WaiterSortKey key = owner.wait.key();
   if (item.mode == Mode::kExclusive) {
     item.lock->exclusives.insert(key);
   }
@@ -613,7 +613,7 @@ bool State::enqueue(Owner& owner, const WaitItem& item) {
 }
 
 void State::dequeue(Owner& owner) {
-  const QueueKey key = owner.wait.key();
+  const WaiterSortKey key = owner.wait.key();
   queued_ -= owner.wait.items.size();
   for (const WaitItem& item : owner.wait.items) {
     const size_t removed = item.lock->queue.erase(key);
@@ -645,7 +645,7 @@ void State::end_wait(Owner& owner, WaitState state, Stamp at) {
   ASSERT(owner.wait.is_waiting());
   dequeue(owner);
   note_ended(owner);
-  remove_due(DueKind::kWait, owner, owner.wait.deadline);
+  remove_due(DeadlineKind::kWait, owner, owner.wait.deadline);
   for (const WaitItem& item : owner.wait.items) {
     touch(*item.lock);
   }
@@ -669,7 +669,7 @@ bool State::is_served(const Owner& owner, const WaitItem& item) {
   if (is_entered(owner, lock, false)) {
     return true;
   }
-  const QueueKey key = owner.wait.key();
+  const WaiterSortKey key = owner.wait.key();
   switch (item.mode) {
     case Mode::kShared:
       return (lock.exclusives.empty() || key < *lock.exclusives.begin()) &&
@@ -782,9 +782,9 @@ void HoldTimes::add(DomainId domain, std::string_view name, Duration held) {
             return left.second.last < right.second.last;
           }));
     }
-    found = kinds_.emplace(NameKey(key), Kind()).first;
+    found = kinds_.emplace(NameKey(key), DurationSamples()).first;
   }
-  Kind& kind = found->second;
+  DurationSamples& kind = found->second;
   // Durations are rounded up to at least 1 ms, because zero means unknown.
   const auto millis = static_cast<uint32_t>(std::clamp<int64_t>(held.millis(), 1, UINT32_MAX));
   if (kind.millis.size() < kHoldsMax) {
@@ -822,15 +822,15 @@ Stamp end_with_slack(const Owner& owner, Stamp at) { return at + lease_with_slac
 
 }  // namespace
 
-void State::add_due(DueKind kind, const Owner& owner, Stamp at) {
+void State::add_due(DeadlineKind kind, const Owner& owner, Stamp at) {
   due_.add(at, TableKey(owner.domain, owner.name).due_item(static_cast<char>(kind)));
 }
 
-void State::remove_due(DueKind kind, const Owner& owner, Stamp at) {
+void State::remove_due(DeadlineKind kind, const Owner& owner, Stamp at) {
   due_.remove(at, TableKey(owner.domain, owner.name).due_item(static_cast<char>(kind)));
 }
 
-bool State::is_due(DueKind kind, const Owner& owner, Stamp at) const {
+bool State::is_due(DeadlineKind kind, const Owner& owner, Stamp at) const {
   return due_.contains(at, TableKey(owner.domain, owner.name).due_item(static_cast<char>(kind)));
 }
 
@@ -851,9 +851,9 @@ Owner& State::open_owner(const OwnerRef& who, Duration lease, Stamp at) {
   ASSERT(is_new);
   Owner& owner = place->second;
   owner.name = place->first.second;
-  owner.number = OwnerNumber(++numbers_.last_number);
+  owner.number = OwnerIncarnation(++numbers_.last_number);
   owner.lease_end = end_with_slack(owner, at);
-  add_due(DueKind::kLease, owner, owner.lease_end);
+  add_due(DeadlineKind::kLease, owner, owner.lease_end);
   return owner;
 }
 
@@ -864,7 +864,7 @@ void State::close_owner(Owner& owner, Stamp at) {
   while (!owner.held.empty()) {
     take_hold(owner, *owner.held.begin()->second, at);
   }
-  remove_due(DueKind::kLease, owner, owner.lease_end);
+  remove_due(DeadlineKind::kLease, owner, owner.lease_end);
   table_.erase(TableKey(owner.domain, owner.name).view());
   owners_.erase(owners_.find(NameView(owner.domain, owner.name)));
 }
@@ -911,9 +911,9 @@ void State::cover(Owner& owner, Stamp deadline) {
 }
 
 void State::move_lease_end(Owner& owner, Stamp end) {
-  remove_due(DueKind::kLease, owner, owner.lease_end);
+  remove_due(DeadlineKind::kLease, owner, owner.lease_end);
   owner.lease_end = end;
-  add_due(DueKind::kLease, owner, owner.lease_end);
+  add_due(DeadlineKind::kLease, owner, owner.lease_end);
 }
 
 void State::save(const Owner& owner) {
@@ -937,7 +937,7 @@ std::string State::due_command(Stamp now) const {
 // The command covers all timers up to the time `through`. If the scan of the timers stops early,
 // `through` is the time of the last timer examined. A later time would expire live owners that the
 // scan has not added to the command's list.
-ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
   constexpr size_t kHeardPerStep = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
   Duration pause = Duration::seconds(3'600);
@@ -954,7 +954,7 @@ ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
     }
     last = end;
     const Owner& owner = owner_of_due(item);
-    if (static_cast<DueKind>(item.front()) == DueKind::kWait) {
+    if (static_cast<DeadlineKind>(item.front()) == DeadlineKind::kWait) {
       is_due = true;
     } else {
       const Duration silence = heard.silence_of(ServiceId::kLock, item.substr(1));
@@ -978,7 +978,7 @@ ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
 }
 
 const Owner& State::owner_of_due(std::string_view item) const {
-  KeyParts parts;
+  ParsedTableKey parts;
   const bool is_owner = parse_key(item.substr(1), parts) && !parts.is_hold;
   ASSERT(is_owner);
   const Owner* const owner = find_owner({parts.domain, parts.owner});
@@ -997,7 +997,7 @@ void State::subjects(const Query& query, std::vector<std::string>& out) const {
 }
 
 bool State::has_subject(std::string_view subject) const {
-  KeyParts parts;
+  ParsedTableKey parts;
   return parse_key(subject, parts) && !parts.is_hold &&
          find_owner({parts.domain, parts.owner}) != nullptr;
 }
@@ -1006,7 +1006,7 @@ void State::expire_first(Stamp at, const LiveOwners& heard, ExpireResult& expire
   const std::string_view item = due_.first_item();
   const Owner& due = owner_of_due(item);
   Owner& owner = *find_owner({due.domain, due.name});
-  if (static_cast<DueKind>(item.front()) == DueKind::kWait) {
+  if (static_cast<DeadlineKind>(item.front()) == DeadlineKind::kWait) {
     end_wait(owner, WaitState::kTimedOut, at);
     ++expired.waits;
     return;
@@ -1172,17 +1172,17 @@ Answer State::answer(const GetOwner& query) const {
 }
 
 Answer State::answer(const Stats&) const {
-  return Usage{.locks = locks_.size(),
-               .holds = holds_,
-               .waits = waiting_.size(),
-               .owners = owners_.size(),
-               .grants = numbers_.grants,
-               .queued = numbers_.queued,
-               .timed_out = numbers_.timed_out,
-               .leases_lost = numbers_.leases_lost,
-               .broken = numbers_.broken,
-               .deadlocks_detected = numbers_.deadlocks,
-               .deadlocks_resolved = numbers_.deadlocks};
+  return LockStats{.locks = locks_.size(),
+                   .holds = holds_,
+                   .waits = waiting_.size(),
+                   .owners = owners_.size(),
+                   .grants = numbers_.grants,
+                   .queued = numbers_.queued,
+                   .timed_out = numbers_.timed_out,
+                   .leases_lost = numbers_.leases_lost,
+                   .broken = numbers_.broken,
+                   .deadlocks_detected = numbers_.deadlocks,
+                   .deadlocks_resolved = numbers_.deadlocks};
 }
 
 // Responds to a client's heartbeat with the lease of each owner. The replicated state does not
@@ -1317,7 +1317,7 @@ bool State::on_header(std::string_view header) {
 }
 
 bool State::on_restored(std::string_view key, std::string_view record) {
-  KeyParts parts;
+  ParsedTableKey parts;
   if (!parse_key(key, parts)) {
     return false;
   }
@@ -1325,7 +1325,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
 }
 
 bool State::restore_owner(std::string_view key, std::string_view bytes) {
-  KeyParts parts;
+  ParsedTableKey parts;
   OwnerRecord record;
   if (!parse_key(key, parts) || !parse_owner(bytes, record)) {
     return false;
@@ -1340,12 +1340,12 @@ bool State::restore_owner(std::string_view key, std::string_view bytes) {
   owner.is_transient = record.is_transient;
   owner.broken = record.broken;
   owner.wait = std::move(record.wait);
-  add_due(DueKind::kLease, owner, owner.lease_end);
+  add_due(DeadlineKind::kLease, owner, owner.lease_end);
   return !owner.wait.is_waiting() || restore_wait(owner, record.items);
 }
 
-bool State::restore_wait(Owner& owner, const std::vector<ItemRecord>& items) {
-  for (const ItemRecord& item : items) {
+bool State::restore_wait(Owner& owner, const std::vector<WaitItemRecord>& items) {
+  for (const WaitItemRecord& item : items) {
     Lock* lock = find_lock(owner.domain, item.name);
     if (lock == nullptr) {
       lock = &make_lock(owner.domain, item.name, item.limit);
@@ -1356,12 +1356,12 @@ bool State::restore_wait(Owner& owner, const std::vector<ItemRecord>& items) {
     }
   }
   note_waiting(owner);
-  add_due(DueKind::kWait, owner, owner.wait.deadline);
+  add_due(DeadlineKind::kWait, owner, owner.wait.deadline);
   return true;
 }
 
 bool State::restore_hold(std::string_view key, std::string_view bytes) {
-  KeyParts parts;
+  ParsedTableKey parts;
   HoldRecord record;
   if (!parse_key(key, parts) || !parse_hold(bytes, record)) {
     return false;
@@ -1422,7 +1422,7 @@ void State::check_owner(const Owner& owner) const {
   std::string record;
   encode_owner(owner, record);
   ASSERT(table_.find(TableKey(owner.domain, owner.name).view()) == record);
-  ASSERT(is_due(DueKind::kLease, owner, owner.lease_end));
+  ASSERT(is_due(DeadlineKind::kLease, owner, owner.lease_end));
   ASSERT(owner.number.value() <= numbers_.last_number);
   for (const auto& [name, lock] : owner.held) {
     const Hold* const hold = find_hold(&owner, lock);
@@ -1435,7 +1435,7 @@ void State::check_owner(const Owner& owner) const {
   if (!owner.wait.is_waiting()) {
     return;
   }
-  ASSERT(is_due(DueKind::kWait, owner, owner.wait.deadline));
+  ASSERT(is_due(DeadlineKind::kWait, owner, owner.wait.deadline));
   ASSERT(waiting_.at(owner.wait.ticket) == &owner);
   ASSERT(owner.wait.ticket.value() <= numbers_.last_number);
   bool all_served = true;

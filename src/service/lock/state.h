@@ -35,15 +35,15 @@
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"
-#include "verb/machine_verbs.h"
+#include "verb/verb_machine_base.h"
 
 namespace quorate::service::lock {
 
-struct ItemRecord;
+struct WaitItemRecord;
 class Api;               // api.h
 class DeadlockDetector;  // detector.h
 
-class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
+class State : public VerbMachineBase<Command, Query, Answer>, private Table::RestoreObserver {
  public:
   static constexpr ServiceId kService = ServiceId::kLock;
   static constexpr ServiceName kName = {"lock", "locks", "Locks", "run a command under a lock"};
@@ -87,7 +87,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const;
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
 
@@ -143,10 +143,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer answer(const GetWaitEdges& query) const;
   [[nodiscard]] static WaitEdges edges_of(const Owner& owner);
 
-  enum class DueKind : char { kLease = 'e', kWait = 'w' };
-  void add_due(DueKind kind, const Owner& owner, Stamp at);
-  void remove_due(DueKind kind, const Owner& owner, Stamp at);
-  [[nodiscard]] bool is_due(DueKind kind, const Owner& owner, Stamp at) const;
+  enum class DeadlineKind : char { kLease = 'e', kWait = 'w' };
+  void add_due(DeadlineKind kind, const Owner& owner, Stamp at);
+  void remove_due(DeadlineKind kind, const Owner& owner, Stamp at);
+  [[nodiscard]] bool is_due(DeadlineKind kind, const Owner& owner, Stamp at) const;
 
   // Owners and their leases.
   [[nodiscard]] Owner* find_owner(const OwnerRef& who);
@@ -207,7 +207,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   bool on_header(std::string_view header) override;
   bool on_restored(std::string_view key, std::string_view record) override;
   [[nodiscard]] bool restore_owner(std::string_view key, std::string_view record);
-  [[nodiscard]] bool restore_wait(Owner& owner, const std::vector<ItemRecord>& items);
+  [[nodiscard]] bool restore_wait(Owner& owner, const std::vector<WaitItemRecord>& items);
   [[nodiscard]] bool restore_hold(std::string_view key, std::string_view record);
   void check_owner(const Owner& owner) const;
   void check_lock(const Lock& lock) const;

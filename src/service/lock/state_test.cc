@@ -17,7 +17,7 @@ namespace quorate::service::lock {
 namespace {
 
 using testing::Line;
-using testing::ScriptError;
+using testing::TranscriptError;
 
 std::string text(uint64_t number) { return std::to_string(number); }
 
@@ -63,7 +63,7 @@ class LockScript final : public MachineScript<State> {
   std::string run_due(const Line& line) {
     ExpireResult sum;
     while (machine().next_due() <= now()) {
-      const ExpiryStep step = machine().due_step(now(), Known(line));
+      const ExpiryDecision step = machine().due_step(now(), Known(line));
       if (step.command.empty()) {
         return "ended " + text(sum.owners) + " owners, " + text(sum.waits) +
                " waits; those that are due were heard, look again in " + seconds(step.pause);
@@ -137,7 +137,7 @@ class LockScript final : public MachineScript<State> {
     if (line.verb == "resolve") {
       return ResolveDeadlock{who, Ticket(line.option_number("ticket", 0)), "a cycle"};
     }
-    throw ScriptError("unknown verb " + line.verb);
+    throw TranscriptError("unknown verb " + line.verb);
   }
 
   static std::optional<Query> make_query(const Line& line) {
@@ -205,83 +205,83 @@ class LockScript final : public MachineScript<State> {
   std::string show(const Line&, const BreakResult& broken) { return "broke " + text(broken.count); }
   std::string show(const Line&, const ExpireResult&) { return ""; }
   std::string show(const Line& line, const WaitStatus& wait) {
-    std::string said = line.arg(0) + " " + std::string(name_of(wait.state));
+    std::string printed = line.arg(0) + " " + std::string(name_of(wait.state));
     if (wait.state == WaitState::kGranted) {
-      said += ", token " + text(wait.token.value());
+      printed += ", token " + text(wait.token.value());
     } else if (wait.state == WaitState::kWaiting) {
-      said += ", " + text(wait.ahead) + " before it, for " + in(wait.deadline);
+      printed += ", " + text(wait.ahead) + " before it, for " + in(wait.deadline);
     }
-    return said + ", lease " + in(wait.lease_end) +
+    return printed + ", lease " + in(wait.lease_end) +
            (wait.cycle.empty() ? "" : ", " + std::string(wait.cycle));
   }
   std::string show(const Line& line, const HeartbeatResult& alive) {
-    std::string said;
+    std::string printed;
     for (size_t at = 0; at < alive.lives.size(); ++at) {
       const HeartbeatResult::LeaseStatus& life = alive.lives[at];
-      said += line.arg(at) + " ";
-      said += life.number.none() ? "is lost" : "for " + in(life.lease_end);
-      said += (life.broken == 0 ? "" : ", broken " + text(life.broken)) + "\n";
+      printed += line.arg(at) + " ";
+      printed += life.number.none() ? "is lost" : "for " + in(life.lease_end);
+      printed += (life.broken == 0 ? "" : ", broken " + text(life.broken)) + "\n";
     }
-    return said;
+    return printed;
   }
   std::string show(const Line&, const WaitGraphPage& graph) {
-    std::string said;
+    std::string printed;
     for (const WaitEdges& wait : graph.waits) {
-      said += std::string(wait.who.owner) + " of domain " + text(wait.who.domain.value()) + ":";
+      printed += std::string(wait.who.owner) + " of domain " + text(wait.who.domain.value()) + ":";
       for (const WaitEdges::Item& item : wait.items) {
-        said += " " + std::string(item.name);
-        said += item.limit == 0 ? "" : " " + text(item.permits) + "/" + text(item.limit);
+        printed += " " + std::string(item.name);
+        printed += item.limit == 0 ? "" : " " + text(item.permits) + "/" + text(item.limit);
         for (const Blocker& blocker : item.blockers) {
-          said += " <" + std::string(blocker.owner) +
-                  (blocker.count == 0 ? "" : " x" + text(blocker.count)) + ">";
+          printed += " <" + std::string(blocker.owner) +
+                     (blocker.count == 0 ? "" : " x" + text(blocker.count)) + ">";
         }
       }
-      said += "\n";
+      printed += "\n";
     }
-    return said.empty() ? "nobody waits" : said;
+    return printed.empty() ? "nobody waits" : printed;
   }
   std::string show(const Line&, const LockDetails& details) {
-    std::string said;
+    std::string printed;
     if (details.limit != 0) {
-      said += text(details.used) + " of " + text(details.limit) + " permits\n";
+      printed += text(details.used) + " of " + text(details.limit) + " permits\n";
     }
     for (const Holder& holder : details.holders) {
-      said += "held " + std::string(name_of(holder.mode)) + " by " + std::string(holder.owner) +
-              " x" + text(holder.count) + ", token " + text(holder.token.value()) + "\n";
+      printed += "held " + std::string(name_of(holder.mode)) + " by " + std::string(holder.owner) +
+                 " x" + text(holder.count) + ", token " + text(holder.token.value()) + "\n";
     }
     for (const Waiter& waiter : details.waiters) {
-      said += std::string(waiter.owner) + (waiter.is_upgrade ? " upgrades" : " waits ") +
-              (waiter.is_upgrade ? "" : std::string(name_of(waiter.mode))) +
-              (waiter.permits == 0 ? "" : " " + text(waiter.permits)) + "\n";
+      printed += std::string(waiter.owner) + (waiter.is_upgrade ? " upgrades" : " waits ") +
+                 (waiter.is_upgrade ? "" : std::string(name_of(waiter.mode))) +
+                 (waiter.permits == 0 ? "" : " " + text(waiter.permits)) + "\n";
     }
-    return said;
+    return printed;
   }
   std::string show(const Line&, const LockPage& page) {
-    std::string said;
+    std::string printed;
     for (const LockSummary& lock : page.locks) {
-      said += std::string(lock.name) + " " + std::string(name_of(lock.mode)) + " held by " +
-              text(lock.holders) +
-              (lock.holders == 0
-                   ? ""
-                   : " (" + std::string(lock.owner) + ", token " + text(lock.token.value()) + ")") +
-              ", waited for by " + text(lock.waiters) + "\n";
+      printed += std::string(lock.name) + " " + std::string(name_of(lock.mode)) + " held by " +
+                 text(lock.holders) +
+                 (lock.holders == 0 ? ""
+                                    : " (" + std::string(lock.owner) + ", token " +
+                                          text(lock.token.value()) + ")") +
+                 ", waited for by " + text(lock.waiters) + "\n";
     }
-    return said + (page.more ? "more" : "end");
+    return printed + (page.more ? "more" : "end");
   }
   std::string show(const Line& line, const OwnerDetails& details) {
-    std::string said = line.arg(0) + (details.is_transient ? " (transient)" : "") + " lease " +
-                       seconds(details.lease) + ", ends in " + in(details.wait.lease_end) +
-                       (details.broken == 0 ? "" : ", broken " + text(details.broken)) + "\n";
+    std::string printed = line.arg(0) + (details.is_transient ? " (transient)" : "") + " lease " +
+                          seconds(details.lease) + ", ends in " + in(details.wait.lease_end) +
+                          (details.broken == 0 ? "" : ", broken " + text(details.broken)) + "\n";
     for (const HeldLock& held : details.held) {
-      said += "holds " + std::string(held.name) + " " + std::string(name_of(held.mode)) + " x" +
-              text(held.count) + "\n";
+      printed += "holds " + std::string(held.name) + " " + std::string(name_of(held.mode)) + " x" +
+                 text(held.count) + "\n";
     }
     for (const std::string_view name : details.waits_for) {
-      said += "waits for " + std::string(name) + "\n";
+      printed += "waits for " + std::string(name) + "\n";
     }
-    return said;
+    return printed;
   }
-  std::string show(const Line&, const Usage& usage) {
+  std::string show(const Line&, const LockStats& usage) {
     return text(usage.locks) + " locks, " + text(usage.holds) + " holds, " + text(usage.waits) +
            " waits, " + text(usage.owners) + " owners\n" + text(usage.grants) + " grants, " +
            text(usage.queued) + " queued, " + text(usage.timed_out) + " timed out, " +
@@ -327,7 +327,7 @@ TEST(lock_leases, none_of_many_owners_expires_while_they_send_heartbeats) {
     now = now + Duration::seconds(3'600);
     size_t steps = 0;
     for (; state.next_due() <= now; ++steps) {
-      const ExpiryStep step = state.due_step(now, HeardNow());
+      const ExpiryDecision step = state.due_step(now, HeardNow());
       if (step.command.empty()) {
         break;  // the few remaining owners have sent heartbeats too, and need no command
       }
@@ -368,7 +368,7 @@ TEST(lock_state, a_chain_of_grants_scans_a_blocked_waiter_only_once) {
   const uint64_t before = state.steps();
   (void)state.apply(Release{.who = {DomainId(), "holder"}, .name = "0"}, context);
   EXPECT_LT(state.steps() - before, 200 * kOwners);
-  EXPECT_EQ(std::get<Usage>(state.query(Stats{}, context.at)).waits, kOwners);
+  EXPECT_EQ(std::get<LockStats>(state.query(Stats{}, context.at)).waits, kOwners);
   state.check_invariants();
 }
 

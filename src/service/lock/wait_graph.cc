@@ -27,8 +27,8 @@ void append_name(std::string_view name, std::string& text) {
 using Blockers = std::vector<const Owner*>;
 
 // Returns the nearest exclusive waiter ahead of `key`, or end() if there is none.
-std::map<QueueKey, QueuedRequest>::const_iterator exclusive_before(const Lock& lock,
-                                                                   const QueueKey& key) {
+std::map<WaiterSortKey, QueuedRequest>::const_iterator exclusive_before(const Lock& lock,
+                                                                        const WaiterSortKey& key) {
   const auto at = lock.exclusives.lower_bound(key);
   if (at == lock.exclusives.begin()) {
     return lock.queue.end();
@@ -67,7 +67,7 @@ void add_for_shared(const Lock& lock, const Owner& owner, Blockers& blockers) {
   }
 }
 
-const Owner* queued_before(const Lock& lock, const QueueKey& key) {
+const Owner* queued_before(const Lock& lock, const WaiterSortKey& key) {
   const auto at = lock.queue.find(key);
   ASSERT(at != lock.queue.end());
   if (at == lock.queue.begin()) {
@@ -254,8 +254,8 @@ class WaitGraph::GraphReduction {
   }
 
   WaitGraph& graph_;
-  std::map<OwnerNumber, size_t> obstacles_;
-  std::map<OwnerNumber, std::vector<const Owner*>> blocked_by_;  // the reverse edges
+  std::map<OwnerIncarnation, size_t> obstacles_;
+  std::map<OwnerIncarnation, std::vector<const Owner*>> blocked_by_;  // the reverse edges
   std::map<std::string_view, Semaphore> semaphores_;
   std::vector<const Owner*> free_;  // in the order in which they lost their last obstacle
 };
@@ -312,7 +312,7 @@ bool WaitGraph::reaches_itself(const Owner& owner) {
 // there was no deadlock before this owner began to wait.
 std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
   const uint64_t finished = search_++;
-  std::map<OwnerNumber, const Owner*> waits_for_it;  // predecessors in the search
+  std::map<OwnerIncarnation, const Owner*> waits_for_it;  // predecessors in the search
   Blockers line{&owner};
   owner.seen_in = search_;
   for (size_t at = 0; at < line.size(); ++at) {

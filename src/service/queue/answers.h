@@ -45,7 +45,7 @@ struct Settings {
 
 // The current message counts of a queue, and its totals since it was created. The same struct holds
 // the sums over all queues of a Raft group.
-struct Counts {
+struct MessageCounts {
   static constexpr Rule kWaiting = {.text = "Messages that wait for a consumer.",
                                     .metric = "waiting_messages"};
   static constexpr Rule kDelayed = {.text = "Messages whose delay has not passed yet.",
@@ -101,7 +101,7 @@ struct Counts {
     io("died", self.died, kDied);
     io("dropped", self.dropped, kDropped);
   }
-  bool operator==(const Counts&) const = default;
+  bool operator==(const MessageCounts&) const = default;
 };
 
 struct ConfigureResult {
@@ -146,7 +146,7 @@ struct ProduceResult {
 
 inline constexpr Rule kLeaseEnd = {.left = "lease_left", .omit_default = true};
 struct ConsumeResult {
-  QueueNumber queue = {};
+  QueueIncarnation queue = {};
   Stamp lease_end = {};
   std::vector<MessageView> messages = {};
   static void fields(auto& self, auto& io) {
@@ -164,7 +164,7 @@ struct ConsumeResult {
     MessageId id = {};
     std::string_view body = {};
     std::string_view key = {};
-    std::vector<Header> headers = {};
+    std::vector<MessageHeader> headers = {};
     uint64_t priority = 0;
     uint64_t deliveries = 0;
     Stamp produced_at = {};
@@ -214,7 +214,7 @@ struct SettleResult {
   bool operator==(const SettleResult&) const = default;
 };
 
-struct MoveResult {
+struct BulkOperationResult {
   uint64_t count = 0;
   bool more = false;
   // A Purge or Redrive runs in several batches, and must not affect messages that arrive meanwhile.
@@ -225,7 +225,7 @@ struct MoveResult {
     io("more", self.more, kInternal);
     io("through", self.through, kInternal);
   }
-  bool operator==(const MoveResult&) const = default;
+  bool operator==(const BulkOperationResult&) const = default;
 };
 
 struct DropResult {
@@ -246,14 +246,14 @@ struct RunDueResult {
 
 inline constexpr Rule kOldest = {.age = "oldest_age", .omit_default = true};
 struct QueueDetails {
-  QueueNumber number = {};
+  QueueIncarnation number = {};
   Settings settings = {};
-  Counts counts = {};
+  MessageCounts counts = {};
   Stamp oldest = {};  // when the oldest live message was produced; zero if none
   static void fields(auto& self, auto& io) {
     io("number", self.number, kInternal);
     io("settings", self.settings);
-    Counts::fields(self.counts, io);
+    MessageCounts::fields(self.counts, io);
     io("oldest", self.oldest, kOldest);
   }
   bool operator==(const QueueDetails&) const = default;
@@ -263,11 +263,11 @@ struct QueuePage {
   struct Summary {
     std::string_view name = {};
     bool is_paused = false;
-    Counts counts = {};
+    MessageCounts counts = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name);
       io("paused", self.is_paused);
-      Counts::fields(self.counts, io);
+      MessageCounts::fields(self.counts, io);
     }
     bool operator==(const Summary&) const = default;
   };
@@ -290,15 +290,15 @@ struct MessagePage {
   bool operator==(const MessagePage&) const = default;
 };
 
-struct Usage {
+struct QueueStats {
   static constexpr Rule kQueues = {.text = "Queues.", .metric = "queues"};
   uint64_t queues = 0;
-  Counts counts = {};
+  MessageCounts counts = {};
   static void fields(auto& self, auto& io) {
     io("queues", self.queues, kQueues);
-    Counts::fields(self.counts, io);
+    MessageCounts::fields(self.counts, io);
   }
-  bool operator==(const Usage&) const = default;
+  bool operator==(const QueueStats&) const = default;
 };
 
 // One page of a queue's contents, for a backup.
@@ -312,7 +312,7 @@ struct ExportPage {
     }
     bool operator==(const Message&) const = default;
   };
-  struct Id {
+  struct DedupEntry {
     std::string_view id = {};
     MessageId number = {};
     Stamp end = {};
@@ -321,10 +321,10 @@ struct ExportPage {
       io("number", self.number);
       io("end", self.end);
     }
-    bool operator==(const Id&) const = default;
+    bool operator==(const DedupEntry&) const = default;
   };
   std::vector<Message> messages = {};
-  std::vector<Id> ids = {};
+  std::vector<DedupEntry> ids = {};
   // Zero while more pages of messages follow. From the last page of messages on, it is the newest
   // message id that the queue had assigned at that point. After a restore, new messages get larger
   // ids.
@@ -363,12 +363,12 @@ struct PartitionList {
     uint64_t partition = 0;
     GroupId group = {};
     NodeId node = {};  // the leader of the group
-    Counts counts = {};
+    MessageCounts counts = {};
     static void fields(auto& self, auto& io) {
       io("partition", self.partition);
       io("group", self.group);
       io("node", self.node);
-      Counts::fields(self.counts, io);
+      MessageCounts::fields(self.counts, io);
     }
     bool operator==(const PartitionInfo&) const = default;
   };
@@ -380,7 +380,7 @@ struct PartitionList {
 // The encoding of a result contains its index in this variant, so new alternatives must be
 // appended.
 using Answer = std::variant<Status, ConfigureResult, ProduceResult, ConsumeResult, SettleResult,
-                            MoveResult, DropResult, RunDueResult, QueueDetails, QueuePage,
-                            MessagePage, Usage, ExportPage, PartitionMismatch, PartitionList>;
+                            BulkOperationResult, DropResult, RunDueResult, QueueDetails, QueuePage,
+                            MessagePage, QueueStats, ExportPage, PartitionMismatch, PartitionList>;
 
 }  // namespace quorate::service::queue

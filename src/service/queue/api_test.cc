@@ -42,15 +42,15 @@ class QueueApiTest : public ::testing::Test {
     return response;
   }
   void send(std::string_view body) { (void)call(Produce{"q", {{.body = body}}}); }
-  uint64_t consume(std::string& said, uint64_t limit = 1, Instant until = kSoon,
+  uint64_t consume(std::string& printed, uint64_t limit = 1, Instant until = kSoon,
                    CallOptions options = {}) {
     options.until = until;
     return api.call(Consume{.queue = "q", .limit = limit}, options,
-                    [&said](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
-                      said = shown(answer);
+                    [&printed](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
+                      printed = shown(answer);
                     });
   }
-  Counts counts() { return call(Info{"q"})->counts; }
+  MessageCounts counts() { return call(Info{"q"})->counts; }
   void poll(Instant now) { api.waiters().poll(now); }
 
   static constexpr Instant kSoon = Instant::from_nanos(1'000'000'000);
@@ -183,7 +183,7 @@ TEST_F(QueueApiTest, a_response_after_the_api_is_destroyed_is_harmless) {
     (void)other.call(Consume{.queue = "q"}, {.until = kSoon},
                      [this](const Result<ConsumeResult>&, const AnswerOrigin&) { a = "answered"; });
     other.call(Purge{.queue = "q"}, {},
-               [this](const Result<MoveResult>&, const AnswerOrigin&) { a = "answered"; });
+               [this](const Result<BulkOperationResult>&, const AnswerOrigin&) { a = "answered"; });
   }
   ASSERT_EQ(group.held.size(), 2u);
   group.held[0]();
@@ -247,7 +247,7 @@ TEST_F(QueueApiTest, a_fence_applies_only_to_commands_on_messages) {
   send("x");
   (void)consume(a, 1, kSoon, {.fence = newer});
   EXPECT_EQ(a, "x");
-  const Ack ack{"q", {{QueueNumber(1), MessageId(1), DeliveryNumber(1)}}};
+  const Ack ack{"q", {{QueueIncarnation(1), MessageId(1), DeliveryNumber(1)}}};
   EXPECT_EQ(call(ack, {.fence = older}).status().code(), Code::kPreconditionFailed);
   EXPECT_EQ(call(ack, {.fence = newer})->done, 1u);
   EXPECT_EQ(call(Drop{"q"}, {.fence = newer}).status().message(),
@@ -276,14 +276,14 @@ TEST_F(QueueApiTest, a_purge_continues_until_all_messages_are_removed) {
 }
 
 TEST_F(QueueApiTest, a_retry_with_the_same_idempotency_key_produces_once) {
-  const CallOptions options{.key = CommandKey::of("k")};
+  const CallOptions options{.key = IdempotencyKey::of("k")};
   const Produce produce{"q", {{.body = "x"}}};
   EXPECT_EQ(*call(produce, options), *call(produce, options));
   EXPECT_EQ(counts().waiting, 1u);
 }
 
 TEST_F(QueueApiTest, a_retried_purge_does_not_remove_newer_messages) {
-  const CallOptions options{.key = CommandKey::of("k")};
+  const CallOptions options{.key = IdempotencyKey::of("k")};
   send("x");
   EXPECT_EQ(call(Purge{.queue = "q"}, options)->count, 1u);
   send("y");
@@ -293,7 +293,7 @@ TEST_F(QueueApiTest, a_retried_purge_does_not_remove_newer_messages) {
 
 // Some clients send an idempotency key with every request.
 TEST_F(QueueApiTest, a_waiting_consumer_with_an_idempotency_key_gets_its_message) {
-  (void)consume(a, 1, kSoon, {.key = CommandKey::of("k")});
+  (void)consume(a, 1, kSoon, {.key = IdempotencyKey::of("k")});
   send("x");
   group.tell();
   EXPECT_EQ(a, "x");
@@ -333,7 +333,7 @@ struct FullGroups final : Proposer {
     done({}, answer, {});
     bytes_max = std::max(bytes_max, mallinfo2().uordblks);
   }
-  LocalRead read_here(GroupId, ServiceId, ReadMode) override { return {}; }
+  LocalReadView read_here(GroupId, ServiceId, ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return 40; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
   size_t bytes_max = 0;

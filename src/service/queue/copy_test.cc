@@ -49,7 +49,7 @@ Pages copy_all(State& state, Between between) {
                                 message.message.state};
       copy.after = message.message.id;
     }
-    for (const ExportPage::Id& id : page.ids) {
+    for (const ExportPage::DedupEntry& id : page.ids) {
       pages.ids.emplace(id.id, id.number.value());
       after_id = id.id;
     }
@@ -106,7 +106,7 @@ TEST(queue_copy, restored_messages_keep_their_contents_and_ids) {
                                .ttl = Duration::seconds(50)};
   const Restore restore{
       "q", {dead, next, later}, {{"id", MessageId(7), Duration::seconds(60)}}, MessageId(12)};
-  EXPECT_EQ(done<MoveResult>(state, restore).count, 3u);
+  EXPECT_EQ(done<BulkOperationResult>(state, restore).count, 3u);
 
   const Answer living = state.query(Peek{.queue = "q"}, kContext.at);
   const std::vector<MessageView>& messages = std::get<MessagePage>(living).messages;
@@ -130,7 +130,8 @@ TEST(queue_copy, restored_messages_keep_their_contents_and_ids) {
 TEST(queue_copy, restored_messages_are_appended_after_existing_messages) {
   State state;
   done<ProduceResult>(state, Produce{"q", {{.body = "a"}, {.body = "b"}}});
-  done<MoveResult>(state, Restore{"q", {{.number = MessageId(1), .body = "c"}}, {}, MessageId(1)});
+  done<BulkOperationResult>(
+      state, Restore{"q", {{.number = MessageId(1), .body = "c"}}, {}, MessageId(1)});
   const Answer answer = state.query(Peek{.queue = "q"}, kContext.at);
   const std::vector<MessageView>& messages = std::get<MessagePage>(answer).messages;
   ASSERT_EQ(messages.size(), 3u);

@@ -59,7 +59,7 @@ struct Export {
 };
 
 struct Restore {
-  using Answer = MoveResult;
+  using Answer = BulkOperationResult;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {.name = "restore",
                                  .text =
@@ -82,7 +82,7 @@ struct Restore {
     MessageId number = {};
     std::string_view body = {};
     std::string_view key = {};
-    std::vector<Header> headers = {};
+    std::vector<MessageHeader> headers = {};
     uint64_t priority = 0;
     Duration delay = {};
     Duration ttl = {};  // zero: the message does not expire
@@ -104,7 +104,7 @@ struct Restore {
     [[nodiscard]] FieldError error() const { return headers_error(headers); }
     bool operator==(const Message&) const = default;
   };
-  struct Id {
+  struct DedupEntry {
     static constexpr Rule kId = {
         .min = 1, .max = limits::kNameBytesMax, .text = "The id.", .example = R"("upload-4711")"};
     static constexpr Rule kLeft = {
@@ -125,7 +125,7 @@ struct Restore {
         .max = INT64_MAX,
         .text = "Number of the message that has this deduplication id.",
         .example = "17"};
-    bool operator==(const Id&) const = default;
+    bool operator==(const DedupEntry&) const = default;
   };
   static constexpr Rule kMessages = {.max = limits::kBatchItemsMax,
                                      .text = "The messages, in the order of their numbers."};
@@ -137,7 +137,7 @@ struct Restore {
 
   std::string_view queue = {};
   std::vector<Message> messages = {};
-  std::vector<Id> ids = {};
+  std::vector<DedupEntry> ids = {};
   MessageId through = {};
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);

@@ -26,7 +26,7 @@ Result<Receipt> Receipt::parse(std::string_view text) {
     return Status(Code::kInvalidArgument,
                   "a receipt must look like 3-17-42, as consume returned it");
   }
-  return Receipt{QueueNumber(numbers[0]), MessageId(numbers[1]), DeliveryNumber(numbers[2])};
+  return Receipt{QueueIncarnation(numbers[0]), MessageId(numbers[1]), DeliveryNumber(numbers[2])};
 }
 
 }  // namespace quorate::service::queue

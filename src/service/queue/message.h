@@ -16,7 +16,7 @@
 namespace quorate::service::queue {
 
 // Identifies one incarnation of a queue. A later queue with the same name gets a new number.
-using QueueNumber = StrongInteger<struct QueueNumberTag>;
+using QueueIncarnation = StrongInteger<struct QueueNumberTag>;
 // Identifies a message. Ids increase within a queue, in order of arrival.
 using MessageId = StrongInteger<struct MessageIdTag>;
 // Identifies one delivery of a message to a consumer. The numbers increase within a queue.
@@ -25,7 +25,7 @@ using DeliveryNumber = StrongInteger<struct DeliveryNumberTag>;
 // Receipt: the handle with which a consumer acks, nacks or extends a delivery. It becomes stale
 // when the message is delivered again or nacked. Users see it as a string such as "3-17-42".
 struct Receipt {
-  QueueNumber queue = {};
+  QueueIncarnation queue = {};
   MessageId message = {};
   DeliveryNumber delivery = {};
   [[nodiscard]] static Result<Receipt> parse(std::string_view text);
@@ -39,14 +39,14 @@ struct Receipt {
 [[nodiscard]] std::string text_of(const Receipt& receipt);
 
 inline constexpr Rule kHeaderName = {.min = 1};
-struct Header {
+struct MessageHeader {
   std::string_view name = {};
   std::string_view value = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name, kHeaderName);
     io("value", self.value);
   }
-  bool operator==(const Header&) const = default;
+  bool operator==(const MessageHeader&) const = default;
 };
 
 inline constexpr Rule kShownIfSet = {.omit_default = true};
@@ -69,7 +69,7 @@ struct MessageView {
   Stamp until = {};  // when the delay or lease ends, or when the message became a dead letter
   uint64_t priority = 0;
   std::string_view key = {};
-  std::vector<Header> headers = {};
+  std::vector<MessageHeader> headers = {};
   std::string_view body = {};
   static void fields(auto& self, auto& io) {
     io("id", self.id);

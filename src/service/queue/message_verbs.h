@@ -24,7 +24,7 @@ inline constexpr Rule kQueueName = {.min = 1,
                                     .max = limits::kNameBytesMax,
                                     .text = "Name of the queue: any bytes.",
                                     .example = R"("jobs")",
-                                    .resource = Resource::kName};
+                                    .resource = ResourceRole::kName};
 inline constexpr Rule kLease = {
     .min = 1,
     .max = limits::kSessionTtlMillisMax,
@@ -36,9 +36,9 @@ inline constexpr Rule kReceipts = {.min = 1,
                                    .max = limits::kBatchItemsMax,
                                    .text = "Receipts of the deliveries, as consume returned them.",
                                    .each = &kReceipt};
-[[nodiscard]] inline FieldError headers_error(const std::vector<Header>& headers) {
+[[nodiscard]] inline FieldError headers_error(const std::vector<MessageHeader>& headers) {
   size_t bytes = 0;
-  for (const Header& header : headers) {
+  for (const MessageHeader& header : headers) {
     if (!is_utf8(header.name)) {
       return {Code::kInvalidArgument, "the names of headers must be UTF-8"};
     }
@@ -105,7 +105,7 @@ struct Produce {
 
     std::string_view body = {};
     std::string_view key = {};
-    std::vector<Header> headers = {};
+    std::vector<MessageHeader> headers = {};
     uint64_t priority = 0;
     Duration delay = {};
     Duration ttl = {};
@@ -149,7 +149,7 @@ struct Append {
           "that were already received are skipped; `known` in the response counts them.",
       .rights = rights::kWrite,
       .reply = "known",
-      .said = "known before: {known}"};
+      .cli_text = "known before: {known}"};
   static constexpr Rule kWriter = {.min = 1,
                                    .max = limits::kNameBytesMax,
                                    .text = "Name of the writer, which sends one batch at a time.",
@@ -247,7 +247,7 @@ struct Ack {
       .rights = kToConsume,
       .http = "POST /v1/queues/{queue...}/ack",
       .reply = "done",
-      .said = "acknowledged {done}",
+      .cli_text = "acknowledged {done}",
       .undone = "stale"};
 
   std::string_view queue = {};
@@ -266,7 +266,7 @@ struct Nack {
       .text = "Return messages to the queue, to be redelivered now or after a delay.",
       .rights = kToConsume,
       .reply = "done",
-      .said = "returned {done}",
+      .cli_text = "returned {done}",
       .undone = "stale"};
   static constexpr Rule kDelay = {
       .text = "Deliver the messages again after this delay (default: no delay).",
@@ -303,7 +303,7 @@ struct Extend {
       .text = "Extend the lease of delivered messages. The new lease starts now.",
       .rights = kToConsume,
       .reply = "done",
-      .said = "extended {done}",
+      .cli_text = "extended {done}",
       .undone = "stale"};
 
   std::string_view queue = {};

@@ -92,7 +92,7 @@ class PartitionRouter {
   template <class V>
   struct SettleFanOut;
   template <class V>
-  struct PartitionRound;
+  struct PartitionSweep;
 
   [[nodiscard]] std::optional<uint64_t> known_partitions(std::string_view queue) const;
   void learn(std::string queue, uint64_t partitions);
@@ -112,7 +112,7 @@ class PartitionRouter {
             DoneOf<V> done);
   void remove(const Drop& verb, uint64_t partitions, const CallOptions& options, DoneOf<Drop> done);
   template <class V>
-  void go_round(std::shared_ptr<PartitionRound<V>> round);
+  void go_round(std::shared_ptr<PartitionSweep<V>> round);
   template <class V>
   void read(const V& verb, uint64_t partitions, const CallOptions& options, DoneOf<V> done);
   uint64_t wait(const Consume& verb, uint64_t partitions, const CallOptions& options,
@@ -147,8 +147,9 @@ class PartitionRouter {
 
 template <class Api>
 std::optional<uint64_t> PartitionRouter<Api>::known_partitions(std::string_view queue) const {
-  const LocalRead here = proposer_.read_here(api_.group_of(queue), Api::Machine::kService,
-                                             {.consistency = Consistency::kEventual, .bound = {}});
+  const LocalReadView here =
+      proposer_.read_here(api_.group_of(queue), Api::Machine::kService,
+                          {.consistency = Consistency::kEventual, .bound = {}});
   if (const auto* const machine = typed<typename Api::Machine>(here.machine)) {
     return machine->partitions_of(queue);
   }
@@ -270,7 +271,7 @@ uint64_t PartitionRouter<Api>::call(const V& verb, uint64_t partitions, const Ca
   } else if constexpr (std::same_as<V, Drop>) {
     remove(verb, partitions, options, std::move(done));
   } else if constexpr (RunsInSteps<V>) {
-    go_round(std::make_shared<PartitionRound<V>>(verb, partitions, options, std::move(done)));
+    go_round(std::make_shared<PartitionSweep<V>>(verb, partitions, options, std::move(done)));
   } else if constexpr (!std::constructible_from<Partitioned::Op, V>) {
     done(Result<typename V::Answer>(not_spread(V::kVerb.name)), AnswerOrigin{});
   } else {
@@ -283,8 +284,8 @@ uint64_t PartitionRouter<Api>::call(const V& verb, uint64_t partitions, const Ca
 
 template <class Api>
 template <class V>
-struct PartitionRouter<Api>::PartitionRound {
-  PartitionRound(const V& asked, uint64_t count, const CallOptions& options, DoneOf<V> then)
+struct PartitionRouter<Api>::PartitionSweep {
+  PartitionSweep(const V& asked, uint64_t count, const CallOptions& options, DoneOf<V> then)
       : verb(asked),
         partitions(count),
         timeout(options.timeout),
@@ -299,7 +300,7 @@ struct PartitionRouter<Api>::PartitionRound {
   OwnedVerb<V> verb;
   const uint64_t partitions;
   const Duration timeout;
-  const CommandKey key;
+  const IdempotencyKey key;
   DoneOf<V> done;
   std::optional<Settings> settings = {};  // to reopen the partitions if a Drop fails
   uint64_t at = 0;
@@ -326,7 +327,7 @@ void PartitionRouter<Api>::configure(const V& verb, uint64_t partitions, const C
     done(Result<ConfigureResult>(std::move(refusal)), AnswerOrigin{});
     return;
   }
-  go_round(std::make_shared<PartitionRound<V>>(verb, wanted, options, std::move(done)));
+  go_round(std::make_shared<PartitionSweep<V>>(verb, wanted, options, std::move(done)));
 }
 
 // Drops a partitioned queue, after checking that it is empty. In phase one, all partitions stop
@@ -338,7 +339,7 @@ void PartitionRouter<Api>::remove(const Drop& verb, uint64_t partitions, const C
                                   DoneOf<Drop> done) {
   const Drop first = {.queue = verb.queue, .prepares = true};
   const auto round =
-      std::make_shared<PartitionRound<Drop>>(first, partitions, options, std::move(done));
+      std::make_shared<PartitionSweep<Drop>>(first, partitions, options, std::move(done));
   read(Info{verb.queue}, partitions, {.timeout = options.timeout},
        [this, round, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
                                                      const AnswerOrigin& origin) {
@@ -353,7 +354,7 @@ void PartitionRouter<Api>::remove(const Drop& verb, uint64_t partitions, const C
          }
          if (details.ok()) {
            round->settings = details->settings;
-           const Counts& counts = details->counts;
+           const MessageCounts& counts = details->counts;
            const uint64_t living = counts.waiting + counts.delayed + counts.in_flight;
            if (living + counts.dead == 0) {
              refusal = Status();
@@ -371,7 +372,7 @@ void PartitionRouter<Api>::remove(const Drop& verb, uint64_t partitions, const C
 
 template <class Api>
 template <class V>
-void PartitionRouter<Api>::go_round(std::shared_ptr<PartitionRound<V>> round) {
+void PartitionRouter<Api>::go_round(std::shared_ptr<PartitionSweep<V>> round) {
   const uint64_t partition = round->partition();
   bool has_key = std::exchange(round->is_first_step, false);
   if constexpr (std::same_as<V, Drop>) {
@@ -379,7 +380,7 @@ void PartitionRouter<Api>::go_round(std::shared_ptr<PartitionRound<V>> round) {
     // key, the group would treat it as a retry and not execute it.
     has_key = round->verb->prepares;
   }
-  const CommandKey key = has_key ? round->key : CommandKey();
+  const IdempotencyKey key = has_key ? round->key : IdempotencyKey();
   api_.template propose_to<V>(
       group_of(round->verb->queue, partition),
       Partitioned{partition, round->partitions, *round->verb},
@@ -400,7 +401,7 @@ void PartitionRouter<Api>::go_round(std::shared_ptr<PartitionRound<V>> round) {
                                                                  const AnswerOrigin& where) {
               round->done(Result<DropResult>(refusal), where);
             };
-            return go_round(std::make_shared<PartitionRound<Configure>>(
+            return go_round(std::make_shared<PartitionSweep<Configure>>(
                 again, round->partitions, CallOptions{.timeout = round->timeout}, tell));
           }
         }
@@ -573,9 +574,10 @@ std::vector<PartitionBatch<V>> PartitionRouter<Api>::shares_of(const V& verb, ui
     // partition that owns that id.
     for (uint64_t partition = 0; partition < partitions; ++partition) {
       V rest{.queue = verb.queue};
-      std::copy_if(
-          verb.ids.begin(), verb.ids.end(), std::back_inserter(rest.ids),
-          [&](const Restore::Id& id) { return partition_of(id.number, partitions) == partition; });
+      std::copy_if(verb.ids.begin(), verb.ids.end(), std::back_inserter(rest.ids),
+                   [&](const Restore::DedupEntry& id) {
+                     return partition_of(id.number, partitions) == partition;
+                   });
       rest.through =
           partition_of(verb.through, partitions) == partition ? verb.through : MessageId();
       if (!rest.ids.empty() || !rest.through.none()) {
@@ -627,7 +629,7 @@ struct PartitionRouter<Api>::SettleFanOut {
     total.lease_end = std::max(total.lease_end, part.answer->lease_end);
     total.stale.insert(total.stale.end(), part.answer->stale.begin(), part.answer->stale.end());
   }
-  void merge_part(const PartitionReceipts& part, MoveResult& total) const {
+  void merge_part(const PartitionReceipts& part, BulkOperationResult& total) const {
     total.count += part.answer->count;
   }
 

@@ -53,11 +53,11 @@ class ManyGroups final : public Proposer, public AnswerSink {
       listener_->on_applied(GroupId(group));
     }
   }
-  LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) override {
+  LocalReadView read_here(GroupId group, ServiceId service, ReadMode mode) override {
     const bool is_stale = failing.contains(group) && mode.consistency != Consistency::kEventual;
     return reads_here && !is_stale
-               ? LocalRead{machine(group).service(service), now, {group, index_, {}, {}}}
-               : LocalRead{};
+               ? LocalReadView{machine(group).service(service), now, {group, index_, {}, {}}}
+               : LocalReadView{};
   }
   [[nodiscard]] uint32_t groups() const override { return static_cast<uint32_t>(groups_.size()); }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
@@ -146,7 +146,7 @@ TEST_F(QueueSpreadTest, a_retried_produce_is_deduplicated_despite_a_stale_partit
                          {.body = "3", .key = "c"},
                          {.body = "4", .key = "d"},
                          {.body = "5", .key = "e"}}};
-  const CallOptions once{.key = CommandKey::of("once")};
+  const CallOptions once{.key = IdempotencyKey::of("once")};
   const Result<ProduceResult> first = call(produce, once);
   ASSERT_TRUE(first.ok());
   std::vector<Result<ProduceResult>> again;
@@ -574,7 +574,7 @@ TEST_F(QueueSpreadTest, a_request_with_a_stale_partition_count_can_reuse_its_ide
   ASSERT_EQ(send({}), Code::kOk);
   ASSERT_EQ(call(Purge{.queue = "q"})->count, 1u);
   make();
-  const CallOptions keyed = {.key = CommandKey::of("a")};
+  const CallOptions keyed = {.key = IdempotencyKey::of("a")};
   EXPECT_EQ(send(keyed), Code::kUnavailable);
   EXPECT_EQ(send(keyed), Code::kOk);
   EXPECT_EQ(send(keyed), Code::kOk);
@@ -586,7 +586,7 @@ TEST_F(QueueSpreadTest, a_late_retry_of_a_produce_returns_the_original_message_i
   make();
   const Produce produce{"q", {{.body = "x", .key = "a"}, {.body = "y"}}};
   for (int request = 0; request < 20; ++request) {
-    const CommandKey key = CommandKey::of(std::to_string(request));
+    const IdempotencyKey key = IdempotencyKey::of(std::to_string(request));
     const Result<ProduceResult> first = call(produce, {.key = key});
     ASSERT_TRUE(first.ok()) << first.status().to_string();
     for (const int late : {1, 20}) {

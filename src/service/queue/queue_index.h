@@ -25,10 +25,10 @@
 namespace quorate::service::queue {
 
 // A position in the delivery order. Higher priorities come first, then older messages.
-struct DeliveryOrder {
+struct DeliverySortKey {
   uint64_t rank = 0;
   MessageId id = {};
-  auto operator<=>(const DeliveryOrder&) const = default;
+  auto operator<=>(const DeliverySortKey&) const = default;
 };
 
 // The messages that can be delivered now, in delivery order.
@@ -40,13 +40,13 @@ class ReadySet {
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] size_t size() const { return size_; }
   // REQUIRES: !empty().
-  [[nodiscard]] DeliveryOrder first() const {
+  [[nodiscard]] DeliverySortKey first() const {
     const auto& [place, bits] = *runs_.begin();
     const auto bit = static_cast<uint64_t>(std::countr_zero(bits));
     return {place.rank, MessageId(place.run * kRun + bit)};
   }
   // Adds a message to the set; does nothing if it is there already.
-  void insert(const DeliveryOrder& turn) {
+  void insert(const DeliverySortKey& turn) {
     uint64_t& bits = runs_[place_of(turn)];
     if ((bits & bit_of(turn)) == 0) {
       ++size_;
@@ -54,7 +54,7 @@ class ReadySet {
     bits |= bit_of(turn);
   }
   // Removes a message from the set; does nothing if it is not there.
-  void erase(const DeliveryOrder& turn) {
+  void erase(const DeliverySortKey& turn) {
     const auto found = runs_.find(place_of(turn));
     if (found == runs_.end() || (found->second & bit_of(turn)) == 0) {
       return;
@@ -76,10 +76,10 @@ class ReadySet {
     uint64_t run = 0;
     auto operator<=>(const RunPosition&) const = default;
   };
-  [[nodiscard]] static RunPosition place_of(const DeliveryOrder& turn) {
+  [[nodiscard]] static RunPosition place_of(const DeliverySortKey& turn) {
     return {turn.rank, turn.id.value() / kRun};
   }
-  [[nodiscard]] static uint64_t bit_of(const DeliveryOrder& turn) {
+  [[nodiscard]] static uint64_t bit_of(const DeliverySortKey& turn) {
     return uint64_t{1} << (turn.id.value() % kRun);
   }
 
@@ -87,7 +87,7 @@ class ReadySet {
   size_t size_ = 0;
 };
 
-[[nodiscard]] inline DeliveryOrder turn_of(const MessageRecord& message, MessageId id) {
+[[nodiscard]] inline DeliverySortKey turn_of(const MessageRecord& message, MessageId id) {
   return {limits::kQueuePriorityMax - message.priority, id};
 }
 
@@ -100,8 +100,8 @@ struct Queue {
   uint64_t living_bytes = 0;  // size of the records and bodies of live messages
   bool is_touched = false;    // the record has changed and must be saved
 
-  [[nodiscard]] Counts& counts() { return record.counts; }
-  [[nodiscard]] const Counts& counts() const { return record.counts; }
+  [[nodiscard]] MessageCounts& counts() { return record.counts; }
+  [[nodiscard]] const MessageCounts& counts() const { return record.counts; }
   [[nodiscard]] uint64_t living() const {
     return counts().waiting + counts().delayed + counts().in_flight;
   }

@@ -13,7 +13,7 @@ namespace {
 // Iterates over the live or the dead messages of a queue.
 class MessageCursor {
  public:
-  MessageCursor(const Table& table, Kind kind, QueueNumber queue, MessageId after)
+  MessageCursor(const Table& table, RecordKind kind, QueueIncarnation queue, MessageId after)
       : prefix_(prefix_of(kind, queue)), at_(table.at_or_after(key_of(kind, queue, after.next()))) {
     parse_id();
   }
@@ -27,7 +27,7 @@ class MessageCursor {
 
  private:
   void parse_id() {
-    KeyParts parts;
+    ParsedTableKey parts;
     const bool is_there = at_.valid() && at_.key().starts_with(prefix_);
     const bool is_key = is_there && parse_key(at_.key(), parts);
     ASSERT(is_key == is_there);
@@ -42,13 +42,13 @@ class MessageCursor {
 }  // namespace
 
 MessageRecord QueueReader::message_of(MessageId id) const {
-  const auto record = table_.find(key_of(Kind::kMessage, queue_.record.number, id));
+  const auto record = table_.find(key_of(RecordKind::kMessage, queue_.record.number, id));
   ASSERT(record.has_value());
   return parsed<MessageRecord>(*record);
 }
 
 DeliveryState QueueReader::delivery_state_of(MessageId id) const {
-  const auto record = table_.find(key_of(Kind::kDeliveryState, queue_.record.number, id));
+  const auto record = table_.find(key_of(RecordKind::kDeliveryState, queue_.record.number, id));
   return record.has_value() ? parsed<DeliveryState>(*record) : DeliveryState();
 }
 
@@ -68,7 +68,7 @@ QueueDetails QueueReader::details() const {
   QueueDetails details{.number = queue_.record.number,
                        .settings = queue_.record.settings,
                        .counts = queue_.counts()};
-  const std::string prefix = prefix_of(Kind::kMessage, queue_.record.number);
+  const std::string prefix = prefix_of(RecordKind::kMessage, queue_.record.number);
   const Table::Cursor first = table_.at_or_after(prefix);
   if (first.valid() && first.key().starts_with(prefix)) {
     MessageRecord oldest = parsed<MessageRecord>(first.record());
@@ -80,26 +80,27 @@ QueueDetails QueueReader::details() const {
 
 MessagePage QueueReader::peek(const Peek& query) const {
   const uint64_t max = std::clamp<uint64_t>(query.limit, 1, limits::kBatchItemsMax);
-  const Kind kind = query.dead ? Kind::kDead : Kind::kMessage;
+  const RecordKind kind = query.dead ? RecordKind::kDead : RecordKind::kMessage;
   const std::string prefix = prefix_of(kind, queue_.record.number);
   MessagePage page;
   size_t bytes = 0;  // an estimate for the page that is merged from all partitions
   for (Table::Cursor at =
            table_.at_or_after(key_of(kind, queue_.record.number, query.after.next()));
        at.valid() && at.key().starts_with(prefix); at.next()) {
-    KeyParts parts;
+    ParsedTableKey parts;
     MessageRecord message;
     DeliveryState delivery_state;
-    const bool is_whole = parse_key(at.key(), parts) &&
-                          (kind == Kind::kDead ? parse_dead(at.record(), delivery_state, message)
-                                               : parse(at.record(), message));
+    const bool is_whole =
+        parse_key(at.key(), parts) &&
+        (kind == RecordKind::kDead ? parse_dead(at.record(), delivery_state, message)
+                                   : parse(at.record(), message));
     ASSERT(is_whole);
     bytes += (at.record().size() + message.spilled.bytes) * queue_.record.settings.partitions;
     if (page.messages.size() == max || (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
       page.more = true;
       break;
     }
-    if (kind != Kind::kDead) {
+    if (kind != RecordKind::kDead) {
       delivery_state = delivery_state_of(parts.id);
     }
     page.messages.push_back(view(parts.id, message, delivery_state));
@@ -124,8 +125,8 @@ ExportPage QueueReader::copy(const Export& query) const {
 // ids. A message keeps its id when it becomes a dead letter, so it is copied exactly once even if
 // that happens between two pages.
 bool QueueReader::copy_messages(MessageId after, ExportPage& page) const {
-  MessageCursor living(table_, Kind::kMessage, queue_.record.number, after);
-  MessageCursor dead(table_, Kind::kDead, queue_.record.number, after);
+  MessageCursor living(table_, RecordKind::kMessage, queue_.record.number, after);
+  MessageCursor dead(table_, RecordKind::kDead, queue_.record.number, after);
   size_t bytes = 0;
   while (!living.id().none() || !dead.id().none()) {
     const bool is_dead = living.id().none() || (!dead.id().none() && dead.id() < living.id());
@@ -150,8 +151,8 @@ bool QueueReader::copy_messages(MessageId after, ExportPage& page) const {
 }
 
 bool QueueReader::copy_ids(std::string_view after, ExportPage& page) const {
-  const std::string prefix = prefix_of(Kind::kDedup, queue_.record.number);
-  const std::string begin = key_of(Kind::kDedup, queue_.record.number, after);
+  const std::string prefix = prefix_of(RecordKind::kDedup, queue_.record.number);
+  const std::string begin = key_of(RecordKind::kDedup, queue_.record.number, after);
   // The number of deduplication ids that still fit into this page of the backup.
   size_t steps = limits::kBatchItemsMax;
   for (Table::Cursor at = table_.at_or_after(begin); at.valid() && at.key().starts_with(prefix);
@@ -162,7 +163,7 @@ bool QueueReader::copy_ids(std::string_view after, ExportPage& page) const {
     if (steps-- == 0) {
       return false;
     }
-    KeyParts parts;
+    ParsedTableKey parts;
     const bool is_key = parse_key(at.key(), parts);
     ASSERT(is_key);
     const DedupRecord dedup = parsed<DedupRecord>(at.record());

@@ -2,7 +2,7 @@
 // QueueReader: reads the stored messages of one queue, singly or in pages for clients and backups.
 //
 // The results contain views into the table and the spill. They are valid until the table changes or
-// Spill::end_reads() is called.
+// SpillStore::end_reads() is called.
 #pragma once
 
 #include <string_view>
@@ -18,7 +18,7 @@ namespace quorate::service::queue {
 
 class QueueReader {
  public:
-  QueueReader(const Table& table, const Spill& spill, const Queue& queue)
+  QueueReader(const Table& table, const SpillStore& spill, const Queue& queue)
       : table_(table), spill_(spill), queue_(queue) {}
 
   // REQUIRES: `id` is a live message.
@@ -40,7 +40,7 @@ class QueueReader {
   [[nodiscard]] bool copy_ids(std::string_view after, ExportPage& page) const;
 
   const Table& table_;
-  const Spill& spill_;
+  const SpillStore& spill_;
   const Queue& queue_;
 };
 

@@ -30,7 +30,7 @@ struct Configure {
       .http = "PUT /v1/queues/{queue...}",
       .word = "set",
       .reply = "ok",
-      .said = "{created?created:changed}"};
+      .cli_text = "{created?created:changed}"};
   static constexpr Rule kOwnLease = {.min = 1,
                                      .max = limits::kSessionTtlMillisMax,
                                      .text = "Default acknowledgement timeout (default: 30s).",
@@ -100,13 +100,13 @@ inline constexpr Rule kThrough = {.internal = true};
 // repeated until all are gone. If `through` is unset, the first command sets it to the newest id,
 // so messages that arrive during the purge are kept.
 struct Purge {
-  using Answer = MoveResult;
+  using Answer = BulkOperationResult;
   static constexpr Verb kVerb = {.name = "purge",
                                  .text = "Remove all messages, including those in flight.",
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/queues/{queue...}/messages",
                                  .reply = "count",
-                                 .said = "removed {count}"};
+                                 .cli_text = "removed {count}"};
 
   std::string_view queue = {};
   bool dead = false;
@@ -116,7 +116,7 @@ struct Purge {
     io("dead", self.dead, kDeadInstead);
     io("through", self.through, kThrough);
   }
-  [[nodiscard]] bool advance(const MoveResult& step, MoveResult& total) {
+  [[nodiscard]] bool advance(const BulkOperationResult& step, BulkOperationResult& total) {
     through = step.through;
     total = {total.count + step.count, step.more, step.through};
     return step.more;
@@ -126,12 +126,12 @@ struct Purge {
 
 // Moves dead messages back into the queue. Like Purge, it is repeated in limited batches.
 struct Redrive {
-  using Answer = MoveResult;
+  using Answer = BulkOperationResult;
   static constexpr Verb kVerb = {.name = "redrive",
                                  .text = "Move all dead messages to the end of the queue.",
                                  .rights = rights::kAdmin,
                                  .reply = "count",
-                                 .said = "sent again: {count}"};
+                                 .cli_text = "sent again: {count}"};
 
   std::string_view queue = {};
   MessageId through = {};
@@ -139,7 +139,7 @@ struct Redrive {
     io("queue", self.queue, kQueueName);
     io("through", self.through, kThrough);
   }
-  [[nodiscard]] bool advance(const MoveResult& step, MoveResult& total) {
+  [[nodiscard]] bool advance(const BulkOperationResult& step, BulkOperationResult& total) {
     through = step.through;
     total = {total.count + step.count, step.more, step.through};
     return step.more;
@@ -155,7 +155,7 @@ struct Drop {
       .rights = rights::kAdmin,
       .http = "DELETE /v1/queues/{queue...}",
       .reply = "ok",
-      .said = "removed"};
+      .cli_text = "removed"};
 
   static constexpr Rule kPrepares = {.internal = true};
 
@@ -205,7 +205,7 @@ struct List {
                                  .page = "queues"};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names with this prefix.",
-                                   .resource = Resource::kName};
+                                   .resource = ResourceRole::kName};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "Continue after this name."};
   static constexpr Rule kLimit = {.text = "Maximum number of queues to return (default: 10000).",
@@ -274,7 +274,7 @@ struct Peek {
 
 // Returns the counts summed over all queues of a group, for metrics.
 struct Stats {
-  using Answer = Usage;
+  using Answer = QueueStats;
   static void fields(auto&, auto&) {}
   bool operator==(const Stats&) const = default;
 };

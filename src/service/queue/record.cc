@@ -13,62 +13,62 @@ constexpr uint8_t kPriorityMask = 0x0f;
 
 }  // namespace
 
-std::string numbers_key() { return std::string(1, static_cast<char>(Kind::kNumbers)); }
+std::string numbers_key() { return std::string(1, static_cast<char>(RecordKind::kNumbers)); }
 
 std::string queue_key(std::string_view name) {
-  std::string key(1, static_cast<char>(Kind::kQueue));
+  std::string key(1, static_cast<char>(RecordKind::kQueue));
   key.append(name);
   return key;
 }
 
-std::string prefix_of(Kind kind, QueueNumber queue) {
+std::string prefix_of(RecordKind kind, QueueIncarnation queue) {
   std::string key(1, static_cast<char>(kind));
   Writer(key).id(queue);
   return key;
 }
 
-std::string key_of(Kind kind, QueueNumber queue, MessageId id) {
+std::string key_of(RecordKind kind, QueueIncarnation queue, MessageId id) {
   std::string key = prefix_of(kind, queue);
   // Big-endian, so that the keys sort by message id.
   Writer(key).u64(__builtin_bswap64(id.value()));
   return key;
 }
 
-std::string key_of(Kind kind, QueueNumber queue, std::string_view name) {
+std::string key_of(RecordKind kind, QueueIncarnation queue, std::string_view name) {
   std::string key = prefix_of(kind, queue);
   key.append(name);
   return key;
 }
 
-bool parse_key(std::string_view key, KeyParts& parts) {
+bool parse_key(std::string_view key, ParsedTableKey& parts) {
   Reader reader(key);
   const uint8_t kind = reader.u8();
-  if (!reader.ok() || kind > static_cast<uint8_t>(Kind::kWriter)) {
+  if (!reader.ok() || kind > static_cast<uint8_t>(RecordKind::kWriter)) {
     return false;
   }
-  parts.kind = static_cast<Kind>(kind);
+  parts.kind = static_cast<RecordKind>(kind);
   switch (parts.kind) {
-    case Kind::kNumbers: return reader.done();
-    case Kind::kQueue:
+    case RecordKind::kNumbers: return reader.done();
+    case RecordKind::kQueue:
       parts.name = reader.rest();
       return !parts.name.empty() && parts.name.size() <= limits::kNameBytesMax;
-    case Kind::kMessage:
-    case Kind::kDeliveryState:
-    case Kind::kDead:
-      parts.queue = reader.id<QueueNumber>();
+    case RecordKind::kMessage:
+    case RecordKind::kDeliveryState:
+    case RecordKind::kDead:
+      parts.queue = reader.id<QueueIncarnation>();
       parts.id = MessageId(__builtin_bswap64(reader.u64()));
       return reader.done() && !parts.queue.none() && !parts.id.none();
-    case Kind::kDedup:
-    case Kind::kMark:
-    case Kind::kWriter:
-      parts.queue = reader.id<QueueNumber>();
+    case RecordKind::kDedup:
+    case RecordKind::kMark:
+    case RecordKind::kWriter:
+      parts.queue = reader.id<QueueIncarnation>();
       parts.name = reader.rest();
       return reader.ok() && !parts.queue.none() && !parts.name.empty();
   }
   return false;
 }
 
-std::string encode_headers(const std::vector<Header>& headers) {
+std::string encode_headers(const std::vector<MessageHeader>& headers) {
   std::string bytes;
   if (!headers.empty()) {
     write_value(headers, bytes);
@@ -76,20 +76,20 @@ std::string encode_headers(const std::vector<Header>& headers) {
   return bytes;
 }
 
-static bool read_headers(std::string_view bytes, std::vector<Header>& headers) {
+static bool read_headers(std::string_view bytes, std::vector<MessageHeader>& headers) {
   return bytes.empty() ||
          (read_value(bytes, headers) && headers.size() <= limits::kQueueHeadersMax);
 }
 
-std::vector<Header> decode_headers(std::string_view bytes) {
-  std::vector<Header> headers;
+std::vector<MessageHeader> decode_headers(std::string_view bytes) {
+  std::vector<MessageHeader> headers;
   const bool is_whole = read_headers(bytes, headers);
   ASSERT(is_whole);
   return headers;
 }
 
 bool are_headers(std::string_view bytes) {
-  std::vector<Header> headers;
+  std::vector<MessageHeader> headers;
   return read_headers(bytes, headers);
 }
 

@@ -39,7 +39,7 @@
 
 namespace quorate::service::queue {
 
-enum class Kind : char {
+enum class RecordKind : char {
   kNumbers = 0,
   kQueue = 1,
   kMessage = 2,
@@ -53,31 +53,31 @@ enum class Kind : char {
 // Returns true for the records that serve to reject duplicate or stale writes: deduplication ids,
 // fencing tokens, and producers' sequence numbers. They expire by their own timer instead of being
 // removed with a message.
-[[nodiscard]] constexpr bool is_memory(Kind kind) {
-  return kind == Kind::kDedup || kind == Kind::kMark || kind == Kind::kWriter;
+[[nodiscard]] constexpr bool is_memory(RecordKind kind) {
+  return kind == RecordKind::kDedup || kind == RecordKind::kMark || kind == RecordKind::kWriter;
 }
 
 [[nodiscard]] std::string numbers_key();
 [[nodiscard]] std::string queue_key(std::string_view name);
 // Returns the table key of a message, of its delivery state (kDeliveryState), or of a dead message.
-[[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, MessageId id);
+[[nodiscard]] std::string key_of(RecordKind kind, QueueIncarnation queue, MessageId id);
 // Returns the table key of a record that is identified by a name: a deduplication id (kDedup), the
 // largest fencing token of a lock (kMark), or the last sequence number of a writer (kWriter).
-[[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, std::string_view name);
+[[nodiscard]] std::string key_of(RecordKind kind, QueueIncarnation queue, std::string_view name);
 // Returns the common prefix of the table keys of one kind of record in one queue.
-[[nodiscard]] std::string prefix_of(Kind kind, QueueNumber queue);
+[[nodiscard]] std::string prefix_of(RecordKind kind, QueueIncarnation queue);
 
-struct KeyParts {
-  Kind kind = Kind::kNumbers;
-  QueueNumber queue = {};
+struct ParsedTableKey {
+  RecordKind kind = RecordKind::kNumbers;
+  QueueIncarnation queue = {};
   MessageId id = {};
   std::string_view name = {};
 };
 // Returns false if the key is malformed.
-[[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
+[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parts);
 
 // The maximum size of a message body that is stored in the table itself. A longer body goes to the
-// Spill, which can move it to disk, and the record holds only a reference of about 15 bytes.
+// SpillStore, which can move it to disk, and the record holds only a reference of about 15 bytes.
 inline constexpr size_t kInlineBytesMax = 64;
 
 // The immutable part of a message.
@@ -93,7 +93,8 @@ struct MessageRecord {
   [[nodiscard]] size_t body_bytes() const { return body.size() + spilled.bytes; }
 };
 
-// Encodes the timestamp and body of a large message, which are stored outside the table (Spill).
+// Encodes the timestamp and body of a large message, which are stored outside the table
+// (SpillStore).
 [[nodiscard]] std::string encode_spilled(const MessageRecord& message);
 void decode_spilled(std::string_view bytes, MessageRecord& message);
 
@@ -115,11 +116,11 @@ struct DeliveryState {
 };
 
 struct QueueRecord {
-  QueueNumber number = {};
+  QueueIncarnation number = {};
   MessageId last_message = {};
   DeliveryNumber last_delivery = {};
   Settings settings = {};
-  Counts counts = {};
+  MessageCounts counts = {};
   uint64_t partition = 0;   // the index of this partition
   bool is_leaving = false;  // being dropped; accepts no more messages (Drop::prepares)
 
@@ -160,9 +161,9 @@ struct DedupRecord {
   bool operator==(const DedupRecord&) const = default;
 };
 
-[[nodiscard]] std::string encode_headers(const std::vector<Header>& headers);
+[[nodiscard]] std::string encode_headers(const std::vector<MessageHeader>& headers);
 // REQUIRES: are_headers(bytes) is true.
-[[nodiscard]] std::vector<Header> decode_headers(std::string_view bytes);
+[[nodiscard]] std::vector<MessageHeader> decode_headers(std::string_view bytes);
 [[nodiscard]] bool are_headers(std::string_view bytes);
 
 // Encodes a message record without the body. If the body is short enough to be stored in the

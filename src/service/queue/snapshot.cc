@@ -14,12 +14,12 @@ namespace {
 constexpr size_t kImageEntryBytesMax = 2 * limits::kValueBytesMax;
 
 // Describes the next item in the bytes of a snapshot: a table entry or the snapshot's trailer.
-struct ImageEntry {
+struct SnapshotItemSize {
   size_t bytes = 0;  // encoded size; 0 if the entry is incomplete or malformed
   SpillHandle body = {};
 };
 
-ImageEntry first_entry(std::string_view image) {
+SnapshotItemSize first_entry(std::string_view image) {
   Reader reader(image);
   const uint64_t key_bytes_and_one = reader.varint();
   if (key_bytes_and_one == 0) {  // the trailer: a count and a digest
@@ -30,16 +30,16 @@ ImageEntry first_entry(std::string_view image) {
   const uint64_t record_bytes = reader.varint();
   const std::string_view key = reader.raw(static_cast<size_t>(key_bytes_and_one - 1));
   const std::string_view record = reader.raw(static_cast<size_t>(record_bytes));
-  return reader.ok() ? ImageEntry{image.size() - reader.left(), body_of(key, record)}
-                     : ImageEntry();
+  return reader.ok() ? SnapshotItemSize{image.size() - reader.left(), body_of(key, record)}
+                     : SnapshotItemSize();
 }
 
 // Wraps a snapshot of the table, and inserts the long message bodies, which are stored separately
-// in the Spill. The Spill is pinned meanwhile, because the snapshot still needs the bodies of
-// messages that are deleted after it began.
+// in the SpillStore. The SpillStore is pinned meanwhile, because the snapshot still needs the
+// bodies of messages that are deleted after it began.
 class SnapshotWithBodies final : public SnapshotSource {
  public:
-  SnapshotWithBodies(Spill& spill, std::unique_ptr<SnapshotSource> table)
+  SnapshotWithBodies(SpillStore& spill, std::unique_ptr<SnapshotSource> table)
       : spill_(spill), table_(std::move(table)) {
     spill_.hold();
   }
@@ -58,7 +58,7 @@ class SnapshotWithBodies final : public SnapshotSource {
     }
     const size_t end = out.size() + bytes_target;
     while (!left_.empty() && out.size() < end && !spill_.is_damaged()) {
-      const ImageEntry entry = first_entry(left_);
+      const SnapshotItemSize entry = first_entry(left_);
       ASSERT(entry.bytes != 0, "a chunk of the table's snapshot ends inside an entry");
       out.append(left_.substr(0, entry.bytes));
       left_.remove_prefix(entry.bytes);
@@ -70,7 +70,7 @@ class SnapshotWithBodies final : public SnapshotSource {
   }
 
  private:
-  Spill& spill_;
+  SpillStore& spill_;
   std::unique_ptr<SnapshotSource> table_;
   std::string piece_;
   std::string_view left_;  // the unprocessed part of piece_
@@ -79,7 +79,7 @@ class SnapshotWithBodies final : public SnapshotSource {
 
 }  // namespace
 
-std::unique_ptr<SnapshotSource> snapshot_of(Table& table, Spill& spill) {
+std::unique_ptr<SnapshotSource> snapshot_of(Table& table, SpillStore& spill) {
   return std::make_unique<SnapshotWithBodies>(spill, table.freeze());
 }
 
@@ -87,7 +87,7 @@ Status SnapshotParser::parse(std::string_view piece, const OnEntry& on_entry) {
   buffer_.append(piece);
   std::string_view left = buffer_;
   while (!left.empty()) {
-    const ImageEntry entry = first_entry(left);
+    const SnapshotItemSize entry = first_entry(left);
     const std::string_view rest = left.substr(entry.bytes);
     const bool is_known = entry.bytes != 0 && rest.size() >= entry.body.bytes;
     if (!is_known && left.size() <= kImageEntryBytesMax) {
@@ -105,15 +105,15 @@ Status SnapshotParser::parse(std::string_view piece, const OnEntry& on_entry) {
 }
 
 SpillHandle body_of(std::string_view key, std::string_view record) {
-  KeyParts parts;
+  ParsedTableKey parts;
   MessageRecord message;
   DeliveryState delivery_state;
   if (!parse_key(key, parts)) {
     return {};
   }
   const bool is_message =
-      (parts.kind == Kind::kMessage && parse(record, message)) ||
-      (parts.kind == Kind::kDead && parse_dead(record, delivery_state, message));
+      (parts.kind == RecordKind::kMessage && parse(record, message)) ||
+      (parts.kind == RecordKind::kDead && parse_dead(record, delivery_state, message));
   return is_message ? message.spilled : SpillHandle();
 }
 

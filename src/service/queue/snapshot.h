@@ -2,7 +2,7 @@
 // The snapshot format of the queue state machine.
 //
 // It is the format of a table snapshot (table.h), with one addition: if a message's body is stored
-// outside the table (in the Spill), the body follows the message's record.
+// outside the table (in the SpillStore), the body follows the message's record.
 #pragma once
 
 #include <functional>
@@ -18,7 +18,7 @@
 namespace quorate::service::queue {
 
 // Freezes the table and the spill. Both must outlive the result.
-[[nodiscard]] std::unique_ptr<SnapshotSource> snapshot_of(Table& table, Spill& spill);
+[[nodiscard]] std::unique_ptr<SnapshotSource> snapshot_of(Table& table, SpillStore& spill);
 
 // Splits a snapshot, which arrives in pieces of any size, into entries. It does not validate them.
 class SnapshotParser {

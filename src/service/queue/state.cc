@@ -19,8 +19,8 @@ namespace {
 // evicted, for example because they are in flight, the new messages are rejected.
 constexpr size_t kDropScanMax = limits::kBatchItemsMax;
 
-// Long message bodies are stored outside the state machine's table, in the Spill. This limits the
-// size of both together, because a snapshot contains both.
+// Long message bodies are stored outside the state machine's table, in the SpillStore. This limits
+// the size of both together, because a snapshot contains both.
 constexpr uint64_t kStoredBytesMax = 16 * limits::kQueueBytesMax;
 
 Status no_such_queue() { return Status(Code::kNotFound, "there is no such queue"); }
@@ -294,13 +294,13 @@ Status State::make_room(Queue& queue, const MessageTotals& load) {
   uint64_t messages_over = over(queue.living(), load.messages, settings.messages_max);
   uint64_t bytes_over = over(queue.living_bytes, load.bytes, settings.bytes_max);
   std::vector<MessageId> oldest;
-  const std::string prefix = prefix_of(Kind::kMessage, queue.record.number);
+  const std::string prefix = prefix_of(RecordKind::kMessage, queue.record.number);
   size_t scanned = 0;
   for (Table::Cursor at = table_.at_or_after(prefix);
        (messages_over > 0 || bytes_over > 0) && settings.drops_oldest && scanned < kDropScanMax &&
        at.valid() && at.key().starts_with(prefix);
        at.next(), ++scanned) {
-    KeyParts parts;
+    ParsedTableKey parts;
     const bool is_key = parse_key(at.key(), parts);
     ASSERT(is_key);
     if (reader_of(queue).delivery_state_of(parts.id).state != MessageState::kInFlight) {
@@ -352,13 +352,13 @@ MessageId State::known(const Queue& queue, std::string_view id, const ApplyConte
   if (id.empty() || MUTANT(queue_forgets_ids)) {
     return {};
   }
-  const auto record = table_.find(key_of(Kind::kDedup, queue.record.number, id));
+  const auto record = table_.find(key_of(RecordKind::kDedup, queue.record.number, id));
   const DedupRecord dedup = record.has_value() ? parsed<DedupRecord>(*record) : DedupRecord();
   return record.has_value() && dedup.end_at(context) > context.at ? dedup.message : MessageId();
 }
 
 void State::remember(const Queue& queue, std::string_view id, const DedupRecord& dedup) {
-  const std::string key = key_of(Kind::kDedup, queue.record.number, id);
+  const std::string key = key_of(RecordKind::kDedup, queue.record.number, id);
   if (const auto before = table_.find(key)) {
     due_.remove(parsed<DedupRecord>(*before).end, key);
   }
@@ -505,7 +505,7 @@ Answer State::run(const Fenced& command, const ApplyContext& context) {
 
 // ---- administration and timers ------------------------------------------------------------------
 
-std::vector<MessageId> State::first_of(const Queue& queue, Kind kind, MessageId& through,
+std::vector<MessageId> State::first_of(const Queue& queue, RecordKind kind, MessageId& through,
                                        bool& more) const {
   if (through.none()) {
     through = queue.record.last_message;
@@ -514,7 +514,7 @@ std::vector<MessageId> State::first_of(const Queue& queue, Kind kind, MessageId&
   const std::string prefix = prefix_of(kind, queue.record.number);
   for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
-    KeyParts parts;
+    ParsedTableKey parts;
     const bool is_key = parse_key(at.key(), parts);
     ASSERT(is_key);
     more = parts.id <= through && ids.size() == limits::kExpireItemsMax;
@@ -531,10 +531,10 @@ Answer State::run(const Purge& command, const ApplyContext&) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  MoveResult moved{.through = command.through};
+  BulkOperationResult moved{.through = command.through};
   const bool is_dead = command.dead;
-  for (const MessageId id :
-       first_of(*queue, is_dead ? Kind::kDead : Kind::kMessage, moved.through, moved.more)) {
+  for (const MessageId id : first_of(*queue, is_dead ? RecordKind::kDead : RecordKind::kMessage,
+                                     moved.through, moved.more)) {
     ++moved.count;
     if (is_dead) {
       DeliveryState delivery_state;
@@ -556,9 +556,9 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  MoveResult moved{.through = command.through};
+  BulkOperationResult moved{.through = command.through};
   size_t bytes = 0;  // limited, because reading bodies from disk stalls every replica
-  for (const MessageId id : first_of(*queue, Kind::kDead, moved.through, moved.more)) {
+  for (const MessageId id : first_of(*queue, RecordKind::kDead, moved.through, moved.more)) {
     if (bytes >= limits::kScanBytesMax) {
       moved.more = true;
       break;
@@ -624,9 +624,11 @@ MessageId State::add(Queue& queue, MessageRecord message, const DeliveryState& d
   const std::string head = encode_head(message);
   queue.living_bytes += head.size() + message.body_bytes();
   queue.counts().bytes += head.size() + message.body_bytes();
-  table_.put(table_.locate(key_of(Kind::kMessage, queue.record.number, id)), {head, message.body});
+  table_.put(table_.locate(key_of(RecordKind::kMessage, queue.record.number, id)),
+             {head, message.body});
   if (!delivery_state.is_fresh()) {
-    table_.put(key_of(Kind::kDeliveryState, queue.record.number, id), encoded(delivery_state));
+    table_.put(key_of(RecordKind::kDeliveryState, queue.record.number, id),
+               encoded(delivery_state));
   }
   return id;
 }
@@ -635,7 +637,7 @@ MessageId State::add(Queue& queue, MessageRecord message, const DeliveryState& d
 // to the table, so views into the table stay valid.
 void State::enter(Queue& queue, MessageId id, const MessageRecord& message,
                   const DeliveryState& delivery_state) {
-  const QueueNumber number = queue.record.number;
+  const QueueIncarnation number = queue.record.number;
   if (delivery_state.state == MessageState::kWaiting) {
     ++queue.counts().waiting;
     const bool is_first = message.key.empty() ||
@@ -647,26 +649,26 @@ void State::enter(Queue& queue, MessageId id, const MessageRecord& message,
   } else {
     ++(delivery_state.state == MessageState::kDelayed ? queue.counts().delayed
                                                       : queue.counts().in_flight);
-    due_.add(delivery_state.until, key_of(Kind::kDeliveryState, number, id));
+    due_.add(delivery_state.until, key_of(RecordKind::kDeliveryState, number, id));
   }
   if (delivery_state.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
-    due_.add(message.expires_at, key_of(Kind::kMessage, number, id));
+    due_.add(message.expires_at, key_of(RecordKind::kMessage, number, id));
   }
 }
 
 void State::leave(Queue& queue, MessageId id, const MessageRecord& message,
                   const DeliveryState& delivery_state) {
-  const QueueNumber number = queue.record.number;
+  const QueueIncarnation number = queue.record.number;
   if (delivery_state.state == MessageState::kWaiting) {
     --queue.counts().waiting;
     queue.turns.erase(turn_of(message, id));
   } else {
     --(delivery_state.state == MessageState::kDelayed ? queue.counts().delayed
                                                       : queue.counts().in_flight);
-    due_.remove(delivery_state.until, key_of(Kind::kDeliveryState, number, id));
+    due_.remove(delivery_state.until, key_of(RecordKind::kDeliveryState, number, id));
   }
   if (delivery_state.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
-    due_.remove(message.expires_at, key_of(Kind::kMessage, number, id));
+    due_.remove(message.expires_at, key_of(RecordKind::kMessage, number, id));
   }
 }
 
@@ -714,7 +716,7 @@ void State::change(Queue& queue, MessageId id, const MessageRecord& message,
                    const DeliveryState& before, const DeliveryState& delivery_state) {
   leave(queue, id, message, before);
   enter(queue, id, message, delivery_state);
-  const std::string key = key_of(Kind::kDeliveryState, queue.record.number, id);
+  const std::string key = key_of(RecordKind::kDeliveryState, queue.record.number, id);
   if (delivery_state.is_fresh()) {
     table_.erase(key);
   } else {
@@ -723,7 +725,7 @@ void State::change(Queue& queue, MessageId id, const MessageRecord& message,
 }
 
 SpillHandle State::take_out(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
-  const std::string key = key_of(Kind::kMessage, queue.record.number, id);
+  const std::string key = key_of(RecordKind::kMessage, queue.record.number, id);
   const std::string_view record = *table_.find(key);
   const MessageRecord message = parsed<MessageRecord>(record);
   const size_t bytes = record.size() + message.spilled.bytes;
@@ -733,13 +735,13 @@ SpillHandle State::take_out(Queue& queue, MessageId id, const DeliveryState& del
   queue.counts().bytes -= bytes;
   table_.erase(key);
   if (!delivery_state.is_fresh()) {
-    table_.erase(key_of(Kind::kDeliveryState, queue.record.number, id));
+    table_.erase(key_of(RecordKind::kDeliveryState, queue.record.number, id));
   }
   return message.spilled;
 }
 
 std::string State::take_out_dead(Queue& queue, MessageId id) {
-  const std::string key = key_of(Kind::kDead, queue.record.number, id);
+  const std::string key = key_of(RecordKind::kDead, queue.record.number, id);
   std::string record(*table_.find(key));
   DeliveryState delivery_state;
   MessageRecord message;
@@ -754,7 +756,7 @@ std::string State::take_out_dead(Queue& queue, MessageId id) {
 // Moves a message that has reached the delivery limit to the dead messages, where it stays until it
 // is purged or redriven.
 void State::move_to_dead_letters(Queue& queue, MessageId id, Stamp at) {
-  const std::string message(*table_.find(key_of(Kind::kMessage, queue.record.number, id)));
+  const std::string message(*table_.find(key_of(RecordKind::kMessage, queue.record.number, id)));
   const std::string death = encode_death(reader_of(queue).delivery_state_of(id), at);
   const SpillHandle body = take_out(queue, id, reader_of(queue).delivery_state_of(id));
   ++queue.counts().died;
@@ -763,7 +765,7 @@ void State::move_to_dead_letters(Queue& queue, MessageId id, Stamp at) {
   }
   ++queue.counts().dead;
   queue.counts().bytes += death.size() + message.size() + body.bytes;
-  table_.put(table_.locate(key_of(Kind::kDead, queue.record.number, id)), {death, message});
+  table_.put(table_.locate(key_of(RecordKind::kDead, queue.record.number, id)), {death, message});
 }
 
 // Returns a message to the queue with the delivery state `delivery_state`, or moves it to the dead
@@ -778,10 +780,10 @@ void State::give_back(Queue& queue, MessageId id, const DeliveryState& delivery_
 
 void State::run_first_due(const ApplyContext& context) {
   const std::string key(due_.first_item());
-  KeyParts parts;
+  ParsedTableKey parts;
   const bool is_key = parse_key(key, parts);
   ASSERT(is_key);
-  if (parts.kind == Kind::kDedup) {
+  if (parts.kind == RecordKind::kDedup) {
     const DedupRecord dedup = parsed<DedupRecord>(*table_.find(key));
     // If a clock jump has postponed the end of the deduplication window, reschedule the timer.
     if (const Stamp end = dedup.end_at(context); end > context.at) {
@@ -798,7 +800,7 @@ void State::run_first_due(const ApplyContext& context) {
   }
   Queue& queue = *numbers_.at(parts.queue);
   touch(queue);
-  if (parts.kind == Kind::kMessage) {
+  if (parts.kind == RecordKind::kMessage) {
     ++queue.counts().expired;
     remove(queue, parts.id);
     return;
@@ -846,12 +848,13 @@ Status State::check_mark(const Queue* queue, const Fenced& command) const {
       ack != nullptr && std::any_of(ack->receipts.begin(), ack->receipts.end(), is_good);
   const bool is_marked =
       queue != nullptr &&
-      table_.find(key_of(Kind::kMark, queue->record.number, mark_name(command.fence))).has_value();
+      table_.find(key_of(RecordKind::kMark, queue->record.number, mark_name(command.fence)))
+          .has_value();
   return frees || is_marked ? Status::success() : check_room(0);
 }
 
 Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
-  const std::string key = key_of(Kind::kMark, queue.record.number, mark_name(fence));
+  const std::string key = key_of(RecordKind::kMark, queue.record.number, mark_name(fence));
   const auto record = table_.find(key);
   const FenceWatermark before = record.has_value() ? mark_of(*record) : FenceWatermark{};
   const Result<FenceWatermark> after = pass(fence, before, at);
@@ -869,7 +872,7 @@ Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
 // A producer may number its messages, so that the queue can drop those that it sends again. Returns
 // the last sequence number that a producer has sent, and when that record expires.
 FenceWatermark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {
-  const auto record = table_.find(key_of(Kind::kWriter, queue.record.number, writer));
+  const auto record = table_.find(key_of(RecordKind::kWriter, queue.record.number, writer));
   FenceWatermark mark = record.has_value() ? mark_of(*record) : FenceWatermark();
   if (mark.end <= at) {
     mark.largest = Token();
@@ -895,7 +898,7 @@ Answer State::run(const Append& command, const ApplyContext& context) {
   Answer answer = run(rest, context);
   if (const auto* const produced = std::get_if<ProduceResult>(&answer)) {
     const Queue& queue = *find(command.queue);
-    const std::string key = key_of(Kind::kWriter, queue.record.number, command.writer);
+    const std::string key = key_of(RecordKind::kWriter, queue.record.number, command.writer);
     if (const Stamp end = mark_of_writer(queue, command.writer, context.at).end; end != Stamp()) {
       due_.remove(end, key);
     }
@@ -981,7 +984,7 @@ Answer State::answer(const Partitions& query) const {
 }
 
 Answer State::answer(const Stats&) const {
-  Usage usage;
+  QueueStats usage;
   for (const auto& [name, queue] : queues_) {
     if (queue.record.partition == 0) {
       ++usage.queues;
@@ -1014,14 +1017,14 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
   for (const Restore::Message& message : command.messages) {
     put_back(*queue, message, context.at);
   }
-  for (const Restore::Id& id : command.ids) {
+  for (const Restore::DedupEntry& id : command.ids) {
     remember(*queue, id.id, {id.number, context.at + id.left, context.clock_jumps});
   }
   if (partition_of(command.through, queue->record.settings.partitions) == queue->record.partition) {
     queue->record.last_message = std::max(queue->record.last_message, command.through);
   }
   touch(*queue);
-  return MoveResult{.count = command.messages.size()};
+  return BulkOperationResult{.count = command.messages.size()};
 }
 
 void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
@@ -1046,8 +1049,9 @@ void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
         encode_death(delivery_state, at - *message.dead_for) + encode_head(stored);
     ++queue.counts().dead;
     queue.counts().bytes += record.size() + stored.body_bytes();
-    table_.put(table_.locate(key_of(Kind::kDead, queue.record.number, queue.record.take_number())),
-               {record, stored.body});
+    table_.put(
+        table_.locate(key_of(RecordKind::kDead, queue.record.number, queue.record.take_number())),
+        {record, stored.body});
     return;
   }
   if (message.delay != Duration()) {
@@ -1092,7 +1096,7 @@ Status State::restore_entry(const SnapshotParser::Entry& entry) {
   if (!spill_.is_place(body, spill_end_) || crc32c(bytes) != body.checksum) {
     return Status(Code::kCorrupted, "the body of a message does not match its record");
   }
-  spill_.put(body, bytes, Spill::SpillTiming::kRestoring);
+  spill_.put(body, bytes, SpillStore::SpillTiming::kRestoring);
   spilled_bytes_ += body.bytes;
   return Status::success();
 }
@@ -1110,29 +1114,29 @@ Status State::restore_end() {
 }
 
 bool State::on_restored(std::string_view key, std::string_view record) {
-  KeyParts parts;
+  ParsedTableKey parts;
   if (!parse_key(key, parts)) {
     return false;
   }
   switch (parts.kind) {
-    case Kind::kNumbers: {
+    case RecordKind::kNumbers: {
       Reader reader(record);
-      last_number_ = reader.id<QueueNumber>();
+      last_number_ = reader.id<QueueIncarnation>();
       spill_end_ = reader.varint();
       return reader.done();
     }
-    case Kind::kQueue: return restore_queue(parts.name, record);
-    case Kind::kMessage:
-    case Kind::kDeliveryState:
-    case Kind::kDead: return restore_message(parts, record);
-    case Kind::kDedup: {
+    case RecordKind::kQueue: return restore_queue(parts.name, record);
+    case RecordKind::kMessage:
+    case RecordKind::kDeliveryState:
+    case RecordKind::kDead: return restore_message(parts, record);
+    case RecordKind::kDedup: {
       DedupRecord dedup;
       const bool is_whole = parse(record, dedup);
       due_.add(is_whole ? dedup.end : Stamp(), key);
       return is_whole;
     }
-    case Kind::kMark:
-    case Kind::kWriter: {
+    case RecordKind::kMark:
+    case RecordKind::kWriter: {
       FenceWatermark mark;
       const bool is_whole = parse_mark(record, mark) && mark.end != Stamp::never();
       due_.add(is_whole ? mark.end : Stamp(), key);
@@ -1152,7 +1156,7 @@ bool State::restore_queue(std::string_view name, std::string_view record) {
   Queue& queue = place->second;
   queue.name = place->first;
   queue.record = stored;
-  Counts& counts = queue.counts();
+  MessageCounts& counts = queue.counts();
   counts.waiting = counts.delayed = counts.in_flight = counts.dead = counts.bytes = 0;
   numbers_.emplace(stored.number, &queue);
   if (stored.settings.partitions != 1) {
@@ -1161,7 +1165,7 @@ bool State::restore_queue(std::string_view name, std::string_view record) {
   return true;
 }
 
-bool State::restore_message(const KeyParts& parts, std::string_view record) {
+bool State::restore_message(const ParsedTableKey& parts, std::string_view record) {
   const auto found = numbers_.find(parts.queue);
   if (found == numbers_.end()) {
     return false;
@@ -1169,8 +1173,8 @@ bool State::restore_message(const KeyParts& parts, std::string_view record) {
   Queue& queue = *found->second;
   MessageRecord message;
   DeliveryState delivery_state;
-  if (parts.kind == Kind::kDeliveryState) {
-    if (!table_.find(key_of(Kind::kMessage, parts.queue, parts.id)) ||
+  if (parts.kind == RecordKind::kDeliveryState) {
+    if (!table_.find(key_of(RecordKind::kMessage, parts.queue, parts.id)) ||
         !parse(record, delivery_state)) {
       return false;
     }
@@ -1181,7 +1185,7 @@ bool State::restore_message(const KeyParts& parts, std::string_view record) {
     enter(queue, parts.id, message, delivery_state);
     return true;
   }
-  const bool is_dead = parts.kind == Kind::kDead;
+  const bool is_dead = parts.kind == RecordKind::kDead;
   const bool is_whole =
       is_dead ? parse_dead(record, delivery_state, message) : parse(record, message);
   if (!is_whole || !are_headers(message.headers)) {
@@ -1207,7 +1211,7 @@ void State::check_invariants() const {
   size_t due = 0;
   size_t entries = last_number_.none() ? 0 : 1;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
-    KeyParts parts;
+    ParsedTableKey parts;
     const bool is_key = parse_key(at.key(), parts);
     ASSERT(is_key);
     if (is_memory(parts.kind)) {
@@ -1227,13 +1231,13 @@ void State::check_invariants() const {
   size_t courses = 0;
   uint64_t spilled = 0;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
-    KeyParts parts;
+    ParsedTableKey parts;
     (void)parse_key(at.key(), parts);
     spilled += body_of(at.key(), at.record()).bytes;
-    if (parts.kind == Kind::kDeliveryState) {
+    if (parts.kind == RecordKind::kDeliveryState) {
       ++courses;
     }
-    if (parts.kind == Kind::kMessage) {
+    if (parts.kind == RecordKind::kMessage) {
       const Queue& queue = *numbers_.at(parts.queue);
       const bool expires = reader_of(queue).message_of(parts.id).expires_at != Stamp::never();
       if (expires &&
@@ -1253,10 +1257,10 @@ void State::check_queue(const Queue& queue) const {
   std::map<std::string_view, MessageId> firsts;
   uint64_t in_lines = 0;
   uint64_t living = 0;
-  const std::string prefix = prefix_of(Kind::kMessage, queue.record.number);
+  const std::string prefix = prefix_of(RecordKind::kMessage, queue.record.number);
   for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next(), ++living) {
-    KeyParts parts;
+    ParsedTableKey parts;
     (void)parse_key(at.key(), parts);
     const MessageRecord message = parsed<MessageRecord>(at.record());
     const DeliveryState delivery_state = reader_of(queue).delivery_state_of(parts.id);

@@ -38,11 +38,11 @@
 #include "state/registry.h"
 #include "state/spill.h"
 #include "state/table.h"
-#include "verb/machine_verbs.h"
+#include "verb/verb_machine_base.h"
 
 namespace quorate::service::queue {
 
-class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
+class State : public VerbMachineBase<Command, Query, Answer>, private Table::RestoreObserver {
  public:
   static constexpr ServiceId kService = ServiceId::kQueue;
   static constexpr ServiceName kName = {"queue", "queues", "Queues",
@@ -58,7 +58,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     // The storage for long message bodies when memory is short. If null, all bodies stay in memory.
     // It must outlive the state machine.
     SpillDisk* disk = nullptr;
-    uint64_t spill_block_bytes = Spill::kBlockBytes;  // must be equal on all replicas
+    uint64_t spill_block_bytes = SpillStore::kBlockBytes;  // must be equal on all replicas
     // Size limit of the table that stores all queues of the group; must be equal on all replicas.
     uint64_t bytes_max = limits::kQueueBytesMax;
   };
@@ -197,17 +197,17 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Returns the ids of the next batch of messages for Purge or Redrive. `kind` selects live or dead
   // messages. The batch has at most kExpireItemsMax ids. `through` is the largest id to include; if
   // the caller leaves it unset, this function sets `through` to the newest id.
-  [[nodiscard]] std::vector<MessageId> first_of(const Queue& queue, Kind kind, MessageId& through,
-                                                bool& more) const;
+  [[nodiscard]] std::vector<MessageId> first_of(const Queue& queue, RecordKind kind,
+                                                MessageId& through, bool& more) const;
 
   bool on_restored(std::string_view key, std::string_view record) override;
   [[nodiscard]] Status restore_entry(const SnapshotParser::Entry& entry);
   [[nodiscard]] bool restore_queue(std::string_view name, std::string_view record);
-  [[nodiscard]] bool restore_message(const KeyParts& parts, std::string_view record);
+  [[nodiscard]] bool restore_message(const ParsedTableKey& parts, std::string_view record);
   void check_queue(const Queue& queue) const;
 
   Table table_;
-  Spill spill_;                   // long message bodies
+  SpillStore spill_;              // long message bodies
   const uint64_t bytes_max_;      // Options::bytes_max
   uint64_t spill_end_ = 0;        // the address after the last spilled body; stored in the table
   SnapshotParser snapshot_;       // for the snapshot being restored
@@ -217,9 +217,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // the members below are rebuilt from the table.
   DeadlineQueue due_;
   Queues queues_;
-  std::map<QueueNumber, Queue*> numbers_;
-  QueueNumber last_number_ = {};  // stored in the table
-  size_t partitioned_ = 0;        // number of partitioned queues
+  std::map<QueueIncarnation, Queue*> numbers_;
+  QueueIncarnation last_number_ = {};  // stored in the table
+  size_t partitioned_ = 0;             // number of partitioned queues
   uint64_t wake_count_ = 0;
   std::vector<Queue*> touched_;  // queues changed by the current command
 };

@@ -14,7 +14,7 @@ namespace quorate::service::queue {
 namespace {
 
 using testing::Line;
-using testing::ScriptError;
+using testing::TranscriptError;
 
 std::string text(uint64_t number) { return std::to_string(number); }
 
@@ -29,11 +29,11 @@ class QueueScript final : public MachineScript<State> {
       return run_due<RunDueResult>();
     }
     if (line.verb == "ready") {
-      std::string said;
+      std::string printed;
       for (const std::string_view queue : line.args) {
-        said += text(machine().ready(awaited(queue, 1))) + " ";
+        printed += text(machine().ready(awaited(queue, 1))) + " ";
       }
-      return said + "ready";
+      return printed + "ready";
     }
     if (const std::optional<Query> query = make_query(line)) {
       return shown(ask(*query));
@@ -61,7 +61,7 @@ class QueueScript final : public MachineScript<State> {
     for (size_t at = 1; at < line.args.size(); ++at) {
       const Result<Receipt> receipt = Receipt::parse(line.args[at]);
       if (!receipt.ok()) {
-        throw ScriptError(receipt.status().message());
+        throw TranscriptError(receipt.status().message());
       }
       receipts.push_back(*receipt);
     }
@@ -119,7 +119,7 @@ class QueueScript final : public MachineScript<State> {
       return Drop{line.arg(0)};
     }
     if (line.verb != "configure") {
-      throw ScriptError("unknown verb " + line.verb);
+      throw TranscriptError("unknown verb " + line.verb);
     }
     Configure configure{.queue = line.arg(0)};
     const auto number = [&line](std::string_view name) {
@@ -172,54 +172,54 @@ class QueueScript final : public MachineScript<State> {
     return answer.created ? "made" : "changed";
   }
   static std::string show(const ProduceResult& answer) {
-    std::string said = "sent";
+    std::string printed = "sent";
     for (const ProduceResult::ProducedId& place : answer.messages) {
-      said += " " + text(place.id.value()) + (place.is_new ? "" : " (known)");
+      printed += " " + text(place.id.value()) + (place.is_new ? "" : " (known)");
     }
-    return said;
+    return printed;
   }
   [[nodiscard]] std::string show_message(const MessageView& message) const {
-    std::string said = std::string(message.body);
-    said += message.key.empty() ? "" : " key " + std::string(message.key);
-    said += message.priority == 0 ? "" : " priority " + text(message.priority);
-    for (const Header& header : message.headers) {
-      said += " " + std::string(header.name) + "=" + std::string(header.value);
+    std::string printed = std::string(message.body);
+    printed += message.key.empty() ? "" : " key " + std::string(message.key);
+    printed += message.priority == 0 ? "" : " priority " + text(message.priority);
+    for (const MessageHeader& header : message.headers) {
+      printed += " " + std::string(header.name) + "=" + std::string(header.value);
     }
-    said += message.deliveries < 2 ? "" : ", delivered " + text(message.deliveries) + " times";
-    return said;
+    printed += message.deliveries < 2 ? "" : ", delivered " + text(message.deliveries) + " times";
+    return printed;
   }
   std::string show(const ConsumeResult& answer) {
     if (answer.messages.empty()) {
       return "nothing";
     }
-    std::string said;
+    std::string printed;
     for (const MessageView& message : answer.messages) {
-      said += text_of(answer.receipt_of(message)) + " " + show_message(message) + "\n";
+      printed += text_of(answer.receipt_of(message)) + " " + show_message(message) + "\n";
     }
-    return said;
+    return printed;
   }
   std::string show(const SettleResult& answer) {
-    std::string said = text(answer.done) + " done";
-    said += answer.lease_end == Stamp() ? "" : ", for " + seconds(answer.lease_end - now());
+    std::string printed = text(answer.done) + " done";
+    printed += answer.lease_end == Stamp() ? "" : ", for " + seconds(answer.lease_end - now());
     for (const Receipt& receipt : answer.stale) {
-      said += ", stale " + text_of(receipt);
+      printed += ", stale " + text_of(receipt);
     }
-    return said;
+    return printed;
   }
-  static std::string show(const MoveResult& answer) {
+  static std::string show(const BulkOperationResult& answer) {
     return text(answer.count) + " moved" +
            (answer.more ? ", more through " + text(answer.through.value()) : "");
   }
   static std::string show(const DropResult&) { return "gone"; }
   static std::string show(const RunDueResult& answer) { return text(answer.count); }
-  static std::string show(const Counts& counts) {
-    std::string said;
+  static std::string show(const MessageCounts& counts) {
+    std::string printed;
     const auto show_one = [&](std::string_view name, uint64_t number, const Rule&) {
-      said +=
-          number == 0 ? "" : (said.empty() ? "" : ", ") + text(number) + " " + std::string(name);
+      printed +=
+          number == 0 ? "" : (printed.empty() ? "" : ", ") + text(number) + " " + std::string(name);
     };
-    Counts::fields(counts, show_one);
-    return said.empty() ? "nothing" : said;
+    MessageCounts::fields(counts, show_one);
+    return printed.empty() ? "nothing" : printed;
   }
   std::string show(const QueueDetails& answer) {
     return show(answer.counts) + "\nlease " + seconds(answer.settings.lease) + ", oldest " +
@@ -227,23 +227,23 @@ class QueueScript final : public MachineScript<State> {
            (answer.settings.is_paused ? ", paused" : "");
   }
   static std::string show(const QueuePage& answer) {
-    std::string said;
+    std::string printed;
     for (const QueuePage::Summary& queue : answer.queues) {
-      said += std::string(queue.name) + ": " + show(queue.counts) + "\n";
+      printed += std::string(queue.name) + ": " + show(queue.counts) + "\n";
     }
-    return said + (answer.more ? "more" : "end");
+    return printed + (answer.more ? "more" : "end");
   }
   std::string show(const MessagePage& answer) {
-    std::string said;
+    std::string printed;
     for (const MessageView& message : answer.messages) {
       const bool lasts =
           message.state == MessageState::kDelayed || message.state == MessageState::kInFlight;
-      said += text(message.id.value()) + " " +
-              std::string(kNamesOf<MessageState>[static_cast<size_t>(message.state)]) +
-              (lasts ? " for " + seconds(message.until - now()) : "") + ": " +
-              show_message(message) + "\n";
+      printed += text(message.id.value()) + " " +
+                 std::string(kNamesOf<MessageState>[static_cast<size_t>(message.state)]) +
+                 (lasts ? " for " + seconds(message.until - now()) : "") + ": " +
+                 show_message(message) + "\n";
     }
-    return said + (answer.more ? "more" : "end");
+    return printed + (answer.more ? "more" : "end");
   }
   static std::string show(const ExportPage& answer) {
     return text(answer.messages.size()) + " copied";
@@ -254,7 +254,7 @@ class QueueScript final : public MachineScript<State> {
   static std::string show(const PartitionList& answer) {
     return "partition " + text(answer.partitions.front().partition);
   }
-  static std::string show(const Usage& answer) {
+  static std::string show(const QueueStats& answer) {
     return text(answer.queues) + " queues: " + show(answer.counts);
   }
 };
@@ -288,7 +288,7 @@ TEST(queue_state, a_large_queue_is_purged_incrementally) {
   size_t steps = 0;
   size_t count = 0;
   for (bool more = true; more; ++steps) {
-    const MoveResult moved = std::get<MoveResult>(state.apply(purge, context));
+    const BulkOperationResult moved = std::get<BulkOperationResult>(state.apply(purge, context));
     (void)state.apply(Produce{"q", {{.body = "new"}}}, context);
     purge.through = moved.through;
     count += moved.count;
@@ -315,7 +315,7 @@ TEST(queue_state, large_dead_letters_are_redriven_incrementally) {
   Redrive redrive{.queue = "q"};
   std::vector<uint64_t> counts;
   for (bool more = true; more;) {
-    const MoveResult moved = std::get<MoveResult>(state.apply(redrive, context));
+    const BulkOperationResult moved = std::get<BulkOperationResult>(state.apply(redrive, context));
     redrive.through = moved.through;
     counts.push_back(moved.count);
     more = moved.more;

@@ -19,7 +19,7 @@
 namespace quorate::service::queue {
 namespace {
 
-const Receipt kReceipt{QueueNumber(3), MessageId(300), DeliveryNumber(42)};
+const Receipt kReceipt{QueueIncarnation(3), MessageId(300), DeliveryNumber(42)};
 const Fence kFence{DomainId(1), "leader", Token(7)};
 constexpr Duration kSecond = Duration::seconds(1);
 
@@ -90,19 +90,19 @@ std::vector<Answer> answers() {
       "body"};
   const Settings settings{
       Duration::seconds(1), 2, Duration::seconds(3), Duration::seconds(4), 5, 6, true, true, 7};
-  const Counts counts{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12};
+  const MessageCounts counts{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12};
   return {Status(Code::kLeaseLost, "the receipt is stale"),
           ConfigureResult{true},
           ProduceResult{{{MessageId(1), true}, {MessageId(300), false}}},
-          ConsumeResult{QueueNumber(2), at, {message}},
+          ConsumeResult{QueueIncarnation(2), at, {message}},
           SettleResult{2, at, {kReceipt}},
-          MoveResult{3, true, MessageId(9)},
+          BulkOperationResult{3, true, MessageId(9)},
           DropResult{},
           RunDueResult{4},
-          QueueDetails{QueueNumber(2), settings, counts, at},
+          QueueDetails{QueueIncarnation(2), settings, counts, at},
           QueuePage{{{"q", true, counts}}, true},
           MessagePage{{message}, true},
-          Usage{2, counts},
+          QueueStats{2, counts},
           ExportPage{{{message, at}}, {{"id", MessageId(3), at}}, MessageId(4), true},
           PartitionMismatch{"q", 3},
           PartitionList{{{1, GroupId(2), NodeId(3), counts}}}};
@@ -278,7 +278,7 @@ TEST(queue_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
   const std::string name(limits::kNameBytesMax, 'n');
   const std::string body(limits::kValueBytesMax, 'b');
   const std::string value(limits::kQueueHeaderBytesMax / limits::kQueueHeadersMax - 1, 'v');
-  const std::vector<Header> headers(limits::kQueueHeadersMax, {"h", value});
+  const std::vector<MessageHeader> headers(limits::kQueueHeadersMax, {"h", value});
   State state;
   uint64_t index = 0;
   const auto run = [&](const Command& command) {

@@ -58,7 +58,7 @@ namespace quorate::service::stream {
 inline constexpr Rule kOmitted = {.omit_default = true};
 
 // The number of rows that a job has read from one of its source tables.
-struct SourceRows {
+struct SourceRowCount {
   static constexpr Rule kTable = {.min = 1, .max = limits::kStreamScriptBytesMax};
   std::string_view name = {};
   uint64_t rows = 0;
@@ -66,11 +66,11 @@ struct SourceRows {
     io("name", self.name, kTable);
     io("rows", self.rows);
   }
-  bool operator==(const SourceRows&) const = default;
+  bool operator==(const SourceRowCount&) const = default;
 };
 
 // The metrics that a worker reports about a job with each checkpoint.
-struct JobLoad {
+struct JobLoadMetrics {
   static constexpr Rule kLag = {.text = "Rows in the job's sources that have not been read yet.",
                                 .example = "0"};
   static constexpr Rule kBusy = {.max = 100,
@@ -104,13 +104,13 @@ struct JobLoad {
   uint64_t blocked = 0;
   Duration checkpoint_time = {};
   std::string_view slowest = {};
-  std::vector<SourceRows> sources = {};
+  std::vector<SourceRowCount> sources = {};
   uint64_t late = 0;
   uint64_t skipped = 0;
   // Returns the size of the table names, with 16 more bytes for each source.
   [[nodiscard]] size_t name_bytes() const {
     size_t bytes = slowest.size();
-    for (const SourceRows& source : sources) {
+    for (const SourceRowCount& source : sources) {
       bytes += source.name.size() + 16;
     }
     return bytes;
@@ -125,12 +125,12 @@ struct JobLoad {
     io("late", self.late, kLate);
     io("skipped", self.skipped, kSkipped);
   }
-  bool operator==(const JobLoad&) const = default;
+  bool operator==(const JobLoadMetrics&) const = default;
 };
 
 // Returns true if a job cannot keep up with its sources: it is busy and still lags, or its sinks
 // apply backpressure.
-[[nodiscard]] constexpr bool is_slow(const JobLoad& load) {
+[[nodiscard]] constexpr bool is_slow(const JobLoadMetrics& load) {
   return (load.busy >= 90 && load.lag > 0) || load.blocked >= 50;
 }
 
@@ -145,7 +145,7 @@ struct Progress {
   uint64_t rows = 0;             // rows read up to that checkpoint
   Stamp event_time = {};         // event time of the slowest source; zero if unknown
   uint64_t rows_per_second = 0;  // between the last two checkpoints
-  JobLoad load = {};
+  JobLoadMetrics load = {};
   static void fields(auto& self, auto& io) {
     io("checkpoint", self.checkpoint);
     io("state_bytes", self.state_bytes);
@@ -153,7 +153,7 @@ struct Progress {
     io("rows", self.rows);
     io("event_time", self.event_time, kEventTime);
     io("rows_per_second", self.rows_per_second);
-    JobLoad::fields(self.load, io);
+    JobLoadMetrics::fields(self.load, io);
   }
   bool operator==(const Progress&) const = default;
 };
@@ -192,10 +192,10 @@ struct SubmitResult {
   bool operator==(const SubmitResult&) const = default;
 };
 
-struct EndResult {
+struct JobEndResult {
   JobState state = JobState::kCancelled;
   static void fields(auto& self, auto& io) { io("state", self.state); }
-  bool operator==(const EndResult&) const = default;
+  bool operator==(const JobEndResult&) const = default;
 };
 
 struct RemoveResult {
@@ -370,7 +370,7 @@ struct WorkerPage {
 };
 
 // Event counters since the group was created. This struct is also their storage format.
-struct Totals {
+struct EventCounters {
   static constexpr Rule kCheckpoints = {
       .text = "Checkpoints completed.", .metric = "checkpoints", .counter = true};
   static constexpr Rule kFailures = {
@@ -385,11 +385,11 @@ struct Totals {
     io("failures", self.failures, kFailures);
     io("workers_lost", self.workers_lost, kWorkersLost);
   }
-  bool operator==(const Totals&) const = default;
+  bool operator==(const EventCounters&) const = default;
 };
 
 // Sums over the whole group, for metrics.
-struct Usage {
+struct JobStats {
   static constexpr Rule kWaiting = {.text = "Jobs that wait for a worker.",
                                     .metric = "waiting_jobs"};
   static constexpr Rule kRunning = {.text = "Jobs that are running.", .metric = "running_jobs"};
@@ -405,23 +405,24 @@ struct Usage {
   uint64_t running = 0;
   uint64_t failed = 0;
   uint64_t slots = 0;
-  Totals totals = {};
+  EventCounters totals = {};
   uint64_t slow = 0;
   static void fields(auto& self, auto& io) {
     io("waiting", self.waiting, kWaiting);
     io("running", self.running, kRunning);
     io("failed", self.failed, kFailed);
     io("slots", self.slots, kSlots);
-    Totals::fields(self.totals, io);
+    EventCounters::fields(self.totals, io);
     io("slow", self.slow, kSlow);
   }
-  bool operator==(const Usage&) const = default;
+  bool operator==(const JobStats&) const = default;
 };
 
 // The encoding of a result contains its index in this variant, so new alternatives must be
 // appended.
-using Answer = std::variant<Status, SubmitResult, EndResult, RemoveResult, SavepointResult,
-                            LeasedJobs, CommitResult, LeaveResult, RunDueResult, JobDetails,
-                            JobPage, WorkerPage, HeartbeatResult, Usage, RescaleResult, Checkpoint>;
+using Answer =
+    std::variant<Status, SubmitResult, JobEndResult, RemoveResult, SavepointResult, LeasedJobs,
+                 CommitResult, LeaveResult, RunDueResult, JobDetails, JobPage, WorkerPage,
+                 HeartbeatResult, JobStats, RescaleResult, Checkpoint>;
 
 }  // namespace quorate::service::stream

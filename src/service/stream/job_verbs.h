@@ -22,7 +22,7 @@ inline constexpr Rule kJobName = {.min = 1,
                                   .max = limits::kNameBytesMax,
                                   .text = "Name of the job.",
                                   .example = R"("clicks")",
-                                  .resource = Resource::kName};
+                                  .resource = ResourceRole::kName};
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
                                .text = "The worker pool that runs the job (default: 'default').",
@@ -49,7 +49,7 @@ struct Submit {
       .rights = rights::kWrite,
       .http = "POST /v1/jobs/{job...}/submit",
       .reply = "ok",
-      .said = "submitted",
+      .cli_text = "submitted",
       .version = 2,
       .details =
           "A worker checks the script. An invalid script fails the job, whose status shows the "
@@ -140,7 +140,7 @@ struct Rescale {
                                  .text = "Change how many threads read the sources of a job.",
                                  .rights = rights::kWrite,
                                  .reply = "parallel",
-                                 .said = "{parallel} threads"};
+                                 .cli_text = "{parallel} threads"};
   std::string_view job = {};
   uint64_t parallel = 0;
   std::string_view pool = kDefaultPool;
@@ -153,14 +153,14 @@ struct Rescale {
 };
 
 struct Cancel {
-  using Answer = EndResult;
+  using Answer = JobEndResult;
   static constexpr Verb kVerb = {.name = "cancel",
                                  .text =
                                      "End a job. Its last checkpoint stays until the job is "
                                      "removed.",
                                  .rights = rights::kWrite,
                                  .reply = "state",
-                                 .said = "{state}"};
+                                 .cli_text = "{state}"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {
@@ -179,7 +179,7 @@ struct Remove {
       .rights = rights::kWrite,
       .http = "DELETE /v1/jobs/{job...}",
       .reply = "ok",
-      .said = "removed"};
+      .cli_text = "removed"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {
@@ -199,7 +199,7 @@ struct Savepoint {
                                      "it (see the `from` option of submit).",
                                  .rights = rights::kWrite,
                                  .reply = "savepoint",
-                                 .said = "savepoint {savepoint}"};
+                                 .cli_text = "savepoint {savepoint}"};
   static constexpr Rule kDrop = {
       .text = "Delete the savepoint with this number instead of creating one.", .example = "3"};
   std::string_view job = {};
@@ -261,7 +261,7 @@ struct List {
       .details = "A very long list omits source tables and shortens errors."};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names with this prefix.",
-                                   .resource = Resource::kName};
+                                   .resource = ResourceRole::kName};
   std::string_view prefix = {};
   static constexpr void fields(auto& self, auto& io) { io("prefix", self.prefix, kPrefix); }
   [[nodiscard]] JobPage merge(const std::vector<JobPage>& pages) const {
@@ -280,7 +280,7 @@ struct ListWorkers {
                                  .http = "GET /v1/stream-workers"};
   static constexpr Rule kPoolPrefix = {.max = limits::kNameBytesMax,
                                        .text = "Only pools whose names begin with this prefix.",
-                                       .resource = Resource::kName};
+                                       .resource = ResourceRole::kName};
   std::string_view pool = {};
   static constexpr void fields(auto& self, auto& io) { io("pool", self.pool, kPoolPrefix); }
   [[nodiscard]] WorkerPage merge(const std::vector<WorkerPage>& pages) const {
@@ -293,7 +293,7 @@ struct ListWorkers {
 
 // Returns the counts summed over all jobs and workers of a group, for metrics.
 struct Stats {
-  using Answer = Usage;
+  using Answer = JobStats;
   static void fields(auto&, auto&) {}
   bool operator==(const Stats&) const = default;
 };

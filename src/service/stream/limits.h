@@ -26,8 +26,9 @@ inline constexpr size_t kStreamParallelMax = 256;
 // The maximum number of tables that one job reads. No real job reaches it, because a script that
 // declares so many tables would exceed kStreamScriptBytesMax.
 inline constexpr size_t kStreamSourcesMax = 10'000;
-// The maximum size of the table names in a job's metrics (JobLoad::name_bytes()), which a node
-// decodes for all jobs every second. The Api checks it, because older log entries may exceed it.
+// The maximum size of the table names in a job's metrics (JobLoadMetrics::name_bytes()), which a
+// node decodes for all jobs every second. The Api checks it, because older log entries may exceed
+// it.
 inline constexpr size_t kStreamLoadBytesMax = 4 * 1024;
 // Once a group's list of jobs has this size, further jobs are listed without their table names, and
 // with only the beginning of their error.

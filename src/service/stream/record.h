@@ -2,7 +2,7 @@
 // The keys and records in the table of the stream service's state machine. Each key starts with a
 // byte for its kind. Below, "bytes" marks a string with a length prefix.
 //
-//   totals        0                                        -> Totals
+//   totals        0                                        -> EventCounters
 //   job           1, pool bytes, name                      -> JobRecord
 //   specification 2, pool bytes, name                      -> JobSpec
 //   checkpoint    3, pool bytes, name                      -> Checkpoint
@@ -23,7 +23,7 @@
 
 namespace quorate::service::stream {
 
-enum class Kind : char {
+enum class RecordKind : char {
   kTotals = 0,
   kJob = 1,
   kSpec = 2,
@@ -34,24 +34,24 @@ enum class Kind : char {
 };
 
 // Identifies a job or a worker.
-struct Address {
+struct PoolScopedName {
   std::string_view pool = {};
   std::string_view name = {};
 };
 
 [[nodiscard]] std::string totals_key();
-[[nodiscard]] std::string key_of(Kind kind, const Address& address);
+[[nodiscard]] std::string key_of(RecordKind kind, const PoolScopedName& address);
 // The common prefix of the keys of a job's savepoints.
-[[nodiscard]] std::string savepoints_of(const Address& job);
-[[nodiscard]] std::string savepoint_key(const Address& job, uint64_t number);
+[[nodiscard]] std::string savepoints_of(const PoolScopedName& job);
+[[nodiscard]] std::string savepoint_key(const PoolScopedName& job, uint64_t number);
 
-struct KeyParts {
-  Kind kind = Kind::kTotals;
-  Address address = {};
+struct ParsedTableKey {
+  RecordKind kind = RecordKind::kTotals;
+  PoolScopedName address = {};
   uint64_t number = 0;  // set only for a savepoint
 };
 // Returns false if the key is malformed.
-[[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
+[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parts);
 
 struct JobRecord {
   JobStatus job_status = {};

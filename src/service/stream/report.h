@@ -37,7 +37,7 @@ struct JobReport {
     }
     bool operator==(const StepReport&) const = default;
   };
-  struct Partition {
+  struct PartitionLag {
     static constexpr Rule kEventTime = {.age = "event_time_lag", .omit_default = true};
     std::string_view name = {};
     Stamp event_time = {};  // zero if no row of this partition has been read yet
@@ -47,7 +47,7 @@ struct JobReport {
       io("event_time", self.event_time, kEventTime);
       io("lag", self.lag);
     }
-    bool operator==(const Partition&) const = default;
+    bool operator==(const PartitionLag&) const = default;
   };
   struct CheckpointSummary {
     static constexpr Rule kAt = {.age = "age"};
@@ -68,7 +68,7 @@ struct JobReport {
   };
 
   std::vector<StepReport> steps = {};
-  std::vector<Partition> partitions = {};           // the slowest first
+  std::vector<PartitionLag> partitions = {};        // the slowest first
   std::vector<CheckpointSummary> checkpoints = {};  // the newest last
   static void fields(auto& self, auto& io) {
     io("steps", self.steps);

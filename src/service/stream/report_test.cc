@@ -50,8 +50,8 @@ TEST_F(Reports, step_and_partition_statistics_are_kept_until_the_next_report) {
   const std::vector<JobReport::StepReport> steps = {
       {"visits", {}, 100, {30, 40}}, {"group by page", {0}, 90, {5, 100}, "home", 31}};
   EXPECT_EQ(seen.steps, steps) << "an input that does not exist is left out";
-  const std::vector<JobReport::Partition> partitions = {{"visits/3", Stamp::from_micros(17), 12},
-                                                        {"visits/1", {}, 0}};
+  const std::vector<JobReport::PartitionLag> partitions = {{"visits/3", Stamp::from_micros(17), 12},
+                                                           {"visits/1", {}, 0}};
   EXPECT_EQ(seen.partitions, partitions);
   state_.check_invariants();
 }
@@ -97,7 +97,7 @@ TEST_F(Reports, job_metrics_of_maximum_size_are_stored_or_refused_as_too_large) 
   const size_t max = limits::kStreamMetricsMax;
   const std::vector<JobReport::StepReport> steps(max, {name});
   const std::vector<JobReport::StepReport> hot(max, {.name = name, .hot_key = name});
-  const std::vector<CommitCheckpoint::Partition> partitions(max, {name});
+  const std::vector<CommitCheckpoint::PartitionLag> partitions(max, {name});
   const std::vector<JobReport::StepReport> wide(
       max, {"s", {}, UINT64_MAX, std::vector<uint64_t>(limits::kStreamParallelMax, UINT64_MAX)});
   const auto complete_by_bytes = [this](CommitCheckpoint command) {
@@ -109,7 +109,7 @@ TEST_F(Reports, job_metrics_of_maximum_size_are_stored_or_refused_as_too_large) 
     checkpoint_ += code == Code::kOk ? 1 : 0;
     return code;
   };
-  const std::vector<SourceRows> tables(40, {table, 1});
+  const std::vector<SourceRowCount> tables(40, {table, 1});
   EXPECT_EQ(complete_by_bytes({.load = {.sources = tables}}), Code::kTooLarge);
   EXPECT_EQ(complete_by_bytes({.steps = hot, .partitions = partitions}), Code::kTooLarge);
   EXPECT_EQ(complete_by_bytes(

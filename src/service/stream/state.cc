@@ -62,7 +62,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
 // ---- records ------------------------------------------------------------------------------------
 
 template <class Record>
-bool State::find(Kind kind, const Address& address, Record& record) const {
+bool State::find(RecordKind kind, const PoolScopedName& address, Record& record) const {
   const auto found = table_.find(key_of(kind, address));
   if (found.has_value()) {
     record = parsed<Record>(*found);
@@ -72,7 +72,7 @@ bool State::find(Kind kind, const Address& address, Record& record) const {
 
 template <class V>
 Status State::find_running(const V& command, JobRecord& job) const {
-  const bool is_running = find(Kind::kJob, {command.pool, command.job}, job) &&
+  const bool is_running = find(RecordKind::kJob, {command.pool, command.job}, job) &&
                           job.job_status.state == JobState::kRunning;
   const bool is_its =
       job.job_status.token == command.token && job.job_status.worker == command.worker;
@@ -85,10 +85,10 @@ Status State::find_running(const V& command, JobRecord& job) const {
 // Adds the job to the in-memory index that matches its state (held_, waiting_ or due_). If `add` is
 // false, removes it from that index.
 void State::index(std::string_view key, const JobRecord& job, bool add) {
-  KeyParts parts;
+  ParsedTableKey parts;
   const bool is_key = parse_key(key, parts);
   ASSERT(is_key);
-  const Address& address = parts.address;
+  const PoolScopedName& address = parts.address;
   const auto change = [add](auto& all, const std::string& group, auto item) {
     if (add) {
       all[group].insert(std::move(item));
@@ -101,7 +101,7 @@ void State::index(std::string_view key, const JobRecord& job, bool add) {
     }
   };
   if (job.job_status.state == JobState::kRunning) {
-    change(held_, key_of(Kind::kWorker, {address.pool, job.job_status.worker}),
+    change(held_, key_of(RecordKind::kWorker, {address.pool, job.job_status.worker}),
            std::string(address.name));
   } else if (job.job_status.state == JobState::kWaiting && job.job_status.resume_at == Stamp()) {
     change(waiting_, std::string(address.pool), std::pair(job.turn, std::string(address.name)));
@@ -115,8 +115,8 @@ void State::index(std::string_view key, const JobRecord& job, bool add) {
   }
 }
 
-void State::save(const Address& address, const JobRecord& job) {
-  const std::string key = key_of(Kind::kJob, address);
+void State::save(const PoolScopedName& address, const JobRecord& job) {
+  const std::string key = key_of(RecordKind::kJob, address);
   const std::string bytes = encoded(job);
   if (const auto before = table_.find(key)) {
     index(key, parsed<JobRecord>(*before), false);
@@ -128,8 +128,8 @@ void State::save(const Address& address, const JobRecord& job) {
   index(key, parsed<JobRecord>(bytes), true);
 }
 
-void State::save(const Address& address, const WorkerRecord& worker) {
-  const std::string key = key_of(Kind::kWorker, address);
+void State::save(const PoolScopedName& address, const WorkerRecord& worker) {
+  const std::string key = key_of(RecordKind::kWorker, address);
   if (const auto before = table_.find(key)) {
     due_.remove(parsed<WorkerRecord>(*before).lease_end, key);
   } else {
@@ -142,7 +142,7 @@ void State::save(const Address& address, const WorkerRecord& worker) {
 template <class Change>
 void State::count(const Change& change) {
   const auto before = table_.find(totals_key());
-  Totals totals = before.has_value() ? parsed<Totals>(*before) : Totals();
+  EventCounters totals = before.has_value() ? parsed<EventCounters>(*before) : EventCounters();
   change(totals);
   table_.put(totals_key(), encoded(totals));
 }
@@ -150,7 +150,7 @@ void State::count(const Change& change) {
 // ---- jobs ---------------------------------------------------------------------------------------
 
 Answer State::run(const Submit& command, const ApplyContext& context) {
-  const Address address{command.pool, command.job};
+  const PoolScopedName address{command.pool, command.job};
   const JobSpec spec{.interval = command.interval,
                      .failures_max = command.failures_max,
                      .parallel = command.parallel,
@@ -161,9 +161,9 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   const bool is_held = !command.held.empty();
   JobRecord before;
   JobSpec old;
-  const bool exists = find(Kind::kJob, address, before);
+  const bool exists = find(RecordKind::kJob, address, before);
   if (exists && (is_held || is_active(before.job_status.state))) {
-    (void)find(Kind::kSpec, address, old);
+    (void)find(RecordKind::kSpec, address, old);
     if (old == spec) {
       return SubmitResult{false};  // a retry; the response to the first Submit may have been lost
     }
@@ -177,15 +177,15 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   if (!exists && jobs_ >= limits::kStreamJobsMax) {
     return full("jobs");
   }
-  if (!command.from.empty() && find(Kind::kSpec, {command.pool, command.from}, old) &&
+  if (!command.from.empty() && find(RecordKind::kSpec, {command.pool, command.from}, old) &&
       (old.runner != command.runner || (!command.runner.empty() && command.from != command.job))) {
     return Status(Code::kPreconditionFailed,
                   "the state of a job cannot move into or out of Flink; submit it without 'from'");
   }
-  RETURN_IF_ERROR(check_room(command.script.size(), {key_of(Kind::kSpec, address)}));
+  RETURN_IF_ERROR(check_room(command.script.size(), {key_of(RecordKind::kSpec, address)}));
   JobRecord job;
   RETURN_IF_ERROR(begin_with(command, address, job));
-  table_.erase(key_of(Kind::kReport, address));
+  table_.erase(key_of(RecordKind::kReport, address));
   job.job_status.submitted_at = context.at;
   if (is_held) {
     job.job_status.state = JobState::kCancelled;
@@ -193,7 +193,7 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
     job.job_status.ended_at = context.at;
   }
   job.turn = context.index.value();
-  table_.put(key_of(Kind::kSpec, address), encoded(spec));
+  table_.put(key_of(RecordKind::kSpec, address), encoded(spec));
   save(address, job);
   return SubmitResult{true};
 }
@@ -201,14 +201,14 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
 // Protects the checkpoint of a job that the submission replaces. Fails if that checkpoint would be
 // lost. It is not lost if the new job continues from it, or if a savepoint holds a copy.
 Status State::check_checkpoint_is_kept(const Submit& command) const {
-  const Address address{command.pool, command.job};
+  const PoolScopedName address{command.pool, command.job};
   JobSpec old;
   // A job that runs in Flink (`runner` is set) has no checkpoint to lose: Flink stores its state.
-  if ((command.from == command.job && command.savepoint == 0) || !find(Kind::kSpec, address, old) ||
-      !old.runner.empty()) {
+  if ((command.from == command.job && command.savepoint == 0) ||
+      !find(RecordKind::kSpec, address, old) || !old.runner.empty()) {
     return Status::success();
   }
-  const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, address));
+  const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, address));
   if (!checkpoint.has_value()) {
     return Status::success();
   }
@@ -242,14 +242,14 @@ Status State::check_room(uint64_t bytes, std::initializer_list<std::string> repl
 }
 
 // Sets the state with which a new job begins: none, or that of another job.
-Status State::begin_with(const Submit& command, const Address& job, JobRecord& record) {
-  const std::string key = key_of(Kind::kCheckpoint, job);
+Status State::begin_with(const Submit& command, const PoolScopedName& job, JobRecord& record) {
+  const std::string key = key_of(RecordKind::kCheckpoint, job);
   if (command.from.empty()) {
     table_.erase(key);
     return Status::success();
   }
-  const Address from{command.pool, command.from};
-  const auto found = table_.find(command.savepoint == 0 ? key_of(Kind::kCheckpoint, from)
+  const PoolScopedName from{command.pool, command.from};
+  const auto found = table_.find(command.savepoint == 0 ? key_of(RecordKind::kCheckpoint, from)
                                                         : savepoint_key(from, command.savepoint));
   if (!found.has_value()) {
     return Status(Code::kNotFound, "'from' has no such state");
@@ -278,9 +278,9 @@ Status State::begin_with(const Submit& command, const Address& job, JobRecord& r
 }
 
 Answer State::run(const Cancel& command, const ApplyContext& context) {
-  const Address address{command.pool, command.job};
+  const PoolScopedName address{command.pool, command.job};
   JobRecord job;
-  if (!find(Kind::kJob, address, job)) {
+  if (!find(RecordKind::kJob, address, job)) {
     return no_such_job();
   }
   if (is_active(job.job_status.state)) {
@@ -289,22 +289,22 @@ Answer State::run(const Cancel& command, const ApplyContext& context) {
     job.job_status.resume_at = {};
     job.job_status.ended_at = context.at;
     save(address, job);
-    return EndResult{JobState::kCancelled};
+    return JobEndResult{JobState::kCancelled};
   }
-  return EndResult{job.job_status.state};
+  return JobEndResult{job.job_status.state};
 }
 
 Answer State::run(const Rescale& command, const ApplyContext& context) {
-  const Address address{command.pool, command.job};
+  const PoolScopedName address{command.pool, command.job};
   JobRecord job;
-  if (!find(Kind::kJob, address, job)) {
+  if (!find(RecordKind::kJob, address, job)) {
     return no_such_job();
   }
   if (!is_active(job.job_status.state)) {
     return Status(Code::kPreconditionFailed, "the job has ended; submit it again");
   }
   JobSpec spec;
-  (void)find(Kind::kSpec, address, spec);
+  (void)find(RecordKind::kSpec, address, spec);
   if (spec.parallel == command.parallel) {
     return RescaleResult{command.parallel};  // nothing to change; a retry also ends here
   }
@@ -313,8 +313,8 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
                   "a job in Flink cannot be rescaled from here; submit it again");
   }
   spec.parallel = command.parallel;
-  table_.put(key_of(Kind::kSpec, address), encoded(spec));
-  (void)find(Kind::kJob, address, job);  // read again: put() invalidated the views in `job`
+  table_.put(key_of(RecordKind::kSpec, address), encoded(spec));
+  (void)find(RecordKind::kJob, address, job);  // read again: put() invalidated the views in `job`
   // Requeue a running job, which invalidates its fencing token. The worker stops the job after its
   // next heartbeat, and the next attempt uses the new number of threads.
   if (job.job_status.state == JobState::kRunning) {
@@ -325,9 +325,9 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
 }
 
 Answer State::run(const Remove& command, const ApplyContext&) {
-  const Address address{command.pool, command.job};
+  const PoolScopedName address{command.pool, command.job};
   JobRecord job;
-  if (!find(Kind::kJob, address, job)) {
+  if (!find(RecordKind::kJob, address, job)) {
     return no_such_job();
   }
   if (is_active(job.job_status.state)) {
@@ -339,7 +339,8 @@ Answer State::run(const Remove& command, const ApplyContext&) {
        at.valid() && at.key().starts_with(savepoints); at = table_.at_or_after(savepoints)) {
     table_.erase(std::string(at.key()));
   }
-  for (const Kind kind : {Kind::kJob, Kind::kSpec, Kind::kCheckpoint, Kind::kReport}) {
+  for (const RecordKind kind :
+       {RecordKind::kJob, RecordKind::kSpec, RecordKind::kCheckpoint, RecordKind::kReport}) {
     table_.erase(key_of(kind, address));
   }
   --jobs_;
@@ -347,9 +348,9 @@ Answer State::run(const Remove& command, const ApplyContext&) {
 }
 
 Answer State::run(const Savepoint& command, const ApplyContext& context) {
-  const Address address{command.pool, command.job};
+  const PoolScopedName address{command.pool, command.job};
   JobRecord job;
-  if (!find(Kind::kJob, address, job)) {
+  if (!find(RecordKind::kJob, address, job)) {
     return no_such_job();
   }
   if (command.drop != 0) {
@@ -364,7 +365,7 @@ Answer State::run(const Savepoint& command, const ApplyContext& context) {
     table_.erase(key);
     return SavepointResult{command.drop};
   }
-  const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, address));
+  const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, address));
   if (!checkpoint.has_value()) {
     return Status(Code::kPreconditionFailed, "the job has no complete checkpoint yet");
   }
@@ -386,24 +387,24 @@ Answer State::run(const Savepoint& command, const ApplyContext& context) {
 // ---- workers ------------------------------------------------------------------------------------
 
 Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
-  const Address worker{command.pool, command.worker};
+  const PoolScopedName worker{command.pool, command.worker};
   WorkerRecord record{.joined_at = context.at};
-  if (!find(Kind::kWorker, worker, record) && workers_ >= limits::kStreamWorkersMax) {
+  if (!find(RecordKind::kWorker, worker, record) && workers_ >= limits::kStreamWorkersMax) {
     return full("workers");
   }
   record.slots = command.slots;
   record.lease = command.lease;
   record.lease_end = context.at + command.lease;
   save(worker, record);
-  const auto held = held_.find(key_of(Kind::kWorker, worker));
+  const auto held = held_.find(key_of(RecordKind::kWorker, worker));
   const auto waiting = waiting_.find(command.pool);
   if (waiting == waiting_.end() || (held != held_.end() && held->second.size() >= command.slots)) {
     return LeasedJobs{};
   }
   const std::string name = waiting->second.begin()->second;
-  const Address address{command.pool, name};
+  const PoolScopedName address{command.pool, name};
   JobRecord job;
-  (void)find(Kind::kJob, address, job);
+  (void)find(RecordKind::kJob, address, job);
   ++job.job_status.attempt;
   job.job_status.state = JobState::kRunning;
   job.job_status.token = Token(context.index.value());
@@ -415,23 +416,23 @@ Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
                    .attempt = job.job_status.attempt,
                    .submitted_at = job.job_status.submitted_at};
   // The name in the result must point into the table, because `name` is a local copy.
-  KeyParts parts;
-  (void)parse_key(table_.at_or_after(key_of(Kind::kSpec, address)).key(), parts);
+  ParsedTableKey parts;
+  (void)parse_key(table_.at_or_after(key_of(RecordKind::kSpec, address)).key(), parts);
   given.job = parts.address.name;
   JobSpec spec;
-  (void)find(Kind::kSpec, address, spec);
+  (void)find(RecordKind::kSpec, address, spec);
   given.script = spec.script;
   given.interval = spec.interval;
   given.parallel = spec.parallel;
   given.runner = spec.runner;
   if (!MUTANT(stream_forgets_checkpoints)) {
-    (void)find(Kind::kCheckpoint, address, given.checkpoint);
+    (void)find(RecordKind::kCheckpoint, address, given.checkpoint);
   }
   return LeasedJobs{{given}};
 }
 
 Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) {
-  const Address address{command.pool, command.job};
+  const PoolScopedName address{command.pool, command.job};
   JobRecord job;
   RETURN_IF_ERROR(find_running(command, job));
   Progress& progress = job.progress;
@@ -444,11 +445,11 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
   }
   std::string report;
   if (!command.steps.empty()) {
-    report = key_of(Kind::kReport, address);
+    report = key_of(RecordKind::kReport, address);
   }
-  RETURN_IF_ERROR(
-      check_room(command.state.size() + command.report_bytes(),
-                 {key_of(Kind::kCheckpoint, address), key_of(Kind::kJob, address), report}));
+  RETURN_IF_ERROR(check_room(
+      command.state.size() + command.report_bytes(),
+      {key_of(RecordKind::kCheckpoint, address), key_of(RecordKind::kJob, address), report}));
   const Stamp since = std::max(progress.checkpoint_at, job.job_status.started_at);
   progress.rows_per_second =
       rate_of(command.rows - std::min(command.rows, progress.rows), context.at - since);
@@ -469,20 +470,20 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
   // A worker that completes a checkpoint is alive, so this renews its lease.
   const std::string name(job.job_status.worker);
   WorkerRecord worker;
-  (void)find(Kind::kWorker, {command.pool, name}, worker);
+  (void)find(RecordKind::kWorker, {command.pool, name}, worker);
   worker.lease_end = context.at + worker.lease;
   save(address, job);
   save({command.pool, name}, worker);
-  table_.put(key_of(Kind::kCheckpoint, address),
+  table_.put(key_of(RecordKind::kCheckpoint, address),
              encoded(Checkpoint{command.number, command.place, command.state}));
   save_report(address, command, context.at);
-  count([](Totals& totals) { ++totals.checkpoints; });
+  count([](EventCounters& totals) { ++totals.checkpoints; });
   return CommitResult{needed_places(address)};
 }
 
-void State::save_report(const Address& job, const CommitCheckpoint& command, Stamp at) {
+void State::save_report(const PoolScopedName& job, const CommitCheckpoint& command, Stamp at) {
   JobReport report;
-  (void)find(Kind::kReport, job, report);
+  (void)find(RecordKind::kReport, job, report);
   auto& checkpoints = report.checkpoints;
   // The command carries the duration of the previous checkpoint, because a worker knows a
   // checkpoint's duration only after that checkpoint is complete.
@@ -499,11 +500,11 @@ void State::save_report(const Address& job, const CommitCheckpoint& command, Sta
   if (!command.steps.empty()) {
     report.steps = plausible(command.steps);
     report.partitions.clear();
-    for (const CommitCheckpoint::Partition& each : command.partitions) {
+    for (const CommitCheckpoint::PartitionLag& each : command.partitions) {
       report.partitions.push_back({each.name, event_stamp(each.event_time), each.lag});
     }
   }
-  table_.put(key_of(Kind::kReport, job), encoded(report));
+  table_.put(key_of(RecordKind::kReport, job), encoded(report));
 }
 
 void State::wait_again(JobRecord& job, const ApplyContext& context, Duration pause) {
@@ -541,26 +542,26 @@ void State::interrupt(std::string_view pool, JobRecord& job, const ApplyContext&
 }
 
 Answer State::run(const EndAttempt& command, const ApplyContext& context) {
-  const Address address{command.pool, command.job};
+  const PoolScopedName address{command.pool, command.job};
   JobRecord job;
   RETURN_IF_ERROR(find_running(command, job));
   JobStatus& job_status = job.job_status;
   if (command.outcome == AttemptOutcome::kReturned) {
     interrupt(command.pool, job, context);
     save(address, job);
-    return EndResult{JobState::kWaiting};
+    return JobEndResult{JobState::kWaiting};
   }
   if (command.outcome == AttemptOutcome::kFull) {
     job_status.error = command.error;
     wait_again(job, context, kPauseWhileFull);
     save(address, job);
-    return EndResult{JobState::kWaiting};
+    return JobEndResult{JobState::kWaiting};
   }
   if (command.outcome == AttemptOutcome::kFinished) {
     job_status.state = JobState::kFinished;
   } else {
     JobSpec spec;
-    (void)find(Kind::kSpec, address, spec);
+    (void)find(RecordKind::kSpec, address, spec);
     if (context.at - job_status.started_at > kRanWell) {
       job_status.failures = 1;
     } else {
@@ -582,24 +583,25 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
   const JobState state = job_status.state;
   save(address, job);
   if (failed) {
-    count([](Totals& totals) { ++totals.failures; });
+    count([](EventCounters& totals) { ++totals.failures; });
   }
-  return EndResult{state};
+  return JobEndResult{state};
 }
 
 Answer State::run(const Leave& command, const ApplyContext& context) {
-  const Address address{command.pool, command.worker};
+  const PoolScopedName address{command.pool, command.worker};
   WorkerRecord worker;
-  if (!find(Kind::kWorker, address, worker)) {
+  if (!find(RecordKind::kWorker, address, worker)) {
     return Status(Code::kNotFound, "there is no such worker");
   }
   return LeaveResult{remove_worker(address, context, false)};
 }
 
 // Unregisters the worker and requeues its jobs. Returns the number of jobs.
-uint64_t State::remove_worker(const Address& address, const ApplyContext& context, bool is_lost) {
+uint64_t State::remove_worker(const PoolScopedName& address, const ApplyContext& context,
+                              bool is_lost) {
   const std::string pool(address.pool);
-  const std::string key = key_of(Kind::kWorker, address);
+  const std::string key = key_of(RecordKind::kWorker, address);
   const auto held = held_.find(key);
   const std::set<std::string> jobs = held == held_.end() ? std::set<std::string>() : held->second;
   due_.remove(parsed<WorkerRecord>(*table_.find(key)).lease_end, key);
@@ -607,9 +609,9 @@ uint64_t State::remove_worker(const Address& address, const ApplyContext& contex
   --workers_;
   // Each job is put at the front of the queue, so the reverse order leaves them sorted by name.
   for (auto name = jobs.rbegin(); name != jobs.rend(); ++name) {
-    const Address at{pool, *name};
+    const PoolScopedName at{pool, *name};
     JobRecord job;
-    (void)find(Kind::kJob, at, job);
+    (void)find(RecordKind::kJob, at, job);
     if (is_lost) {
       interrupt(pool, job, context);
     } else {
@@ -631,19 +633,19 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
   RunDueResult ran;
   while (ran.count < limits::kExpireItemsMax && due_.next() <= through) {
     const std::string key(due_.first_item());
-    KeyParts parts;
+    ParsedTableKey parts;
     (void)parse_key(key, parts);
     ++ran.count;
-    if (parts.kind == Kind::kJob) {
+    if (parts.kind == RecordKind::kJob) {
       JobRecord job;
-      (void)find(Kind::kJob, parts.address, job);
+      (void)find(RecordKind::kJob, parts.address, job);
       job.job_status.resume_at = {};
       job.turn = context.index.value();
       save(parts.address, job);
       continue;
     }
     WorkerRecord worker;
-    (void)find(Kind::kWorker, parts.address, worker);
+    (void)find(RecordKind::kWorker, parts.address, worker);
     // Heartbeats are not logged, so the command lists the workers that the leader has heard from.
     const std::optional<Stamp> lease_end = renewed.end_of(key, worker.lease, context.at);
     if (lease_end.has_value() && !MUTANT(stream_ignores_heartbeats)) {
@@ -652,7 +654,7 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
       continue;
     }
     (void)remove_worker(parts.address, context, true);
-    count([](Totals& totals) { ++totals.workers_lost; });
+    count([](EventCounters& totals) { ++totals.workers_lost; });
   }
   return ran;
 }
@@ -663,9 +665,9 @@ std::string State::due_command(Stamp now) const {
   return command;
 }
 
-ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
   const auto lease_of = [this](std::string_view item) {
-    return static_cast<Kind>(item.front()) == Kind::kWorker
+    return static_cast<RecordKind>(item.front()) == RecordKind::kWorker
                ? std::optional(parsed<WorkerRecord>(*table_.find(item)).lease)
                : std::nullopt;
   };
@@ -673,14 +675,14 @@ ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
 }
 
 // Returns the state files that the job's checkpoint and savepoints refer to.
-std::vector<std::string_view> State::needed_places(const Address& job) const {
+std::vector<std::string_view> State::needed_places(const PoolScopedName& job) const {
   std::vector<std::string_view> places;
   const auto add = [&places](std::string_view record) {
     if (const auto place = parsed<Checkpoint>(record).place; !place.empty()) {
       places.push_back(place);
     }
   };
-  if (const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, job))) {
+  if (const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, job))) {
     add(*checkpoint);
   }
   const std::string savepoints = savepoints_of(job);
@@ -694,9 +696,9 @@ std::vector<std::string_view> State::needed_places(const Address& job) const {
 // Fails if another job still needs one of these state files of `owner`. If job B was started
 // from the state of job A, B refers to A's state file. B needs that file until it completes a
 // checkpoint of its own. A savepoint of B that was taken before that checkpoint needs the file too.
-Status State::check_unused(const Address& owner,
+Status State::check_unused(const PoolScopedName& owner,
                            const std::vector<std::string_view>& places) const {
-  for (const Kind kind : {Kind::kCheckpoint, Kind::kSavepoint}) {
+  for (const RecordKind kind : {RecordKind::kCheckpoint, RecordKind::kSavepoint}) {
     const std::string prefix = key_of(kind, {owner.pool, {}});
     for (Table::Cursor at = table_.at_or_after(prefix);
          !places.empty() && at.valid() && at.key().starts_with(prefix); at.next()) {
@@ -704,11 +706,11 @@ Status State::check_unused(const Address& owner,
       if (other.owner != owner.name || std::ranges::count(places, other.place) == 0) {
         continue;
       }
-      KeyParts parts;
+      ParsedTableKey parts;
       (void)parse_key(at.key(), parts);
       const std::string name(parts.address.name);
       return Status(Code::kPreconditionFailed,
-                    kind == Kind::kSavepoint
+                    kind == RecordKind::kSavepoint
                         ? "savepoint " + std::to_string(parts.number) + " of the job " + name +
                               " needs this state; drop that first"
                         : "the job " + name +
@@ -733,13 +735,13 @@ uint64_t State::ready(std::string_view pool) const {
 }
 
 Answer State::answer(const Info& query) const {
-  const Address address{query.pool, query.job};
-  const auto record = table_.find(key_of(Kind::kJob, address));
+  const PoolScopedName address{query.pool, query.job};
+  const auto record = table_.find(key_of(RecordKind::kJob, address));
   if (!record.has_value()) {
     return no_such_job();
   }
   const JobRecord job = parsed<JobRecord>(*record);
-  const JobSpec spec = parsed<JobSpec>(*table_.find(key_of(Kind::kSpec, address)));
+  const JobSpec spec = parsed<JobSpec>(*table_.find(key_of(RecordKind::kSpec, address)));
   JobDetails details{.name = query.job,
                      .pool = query.pool,
                      .job_status = job.job_status,
@@ -749,13 +751,13 @@ Answer State::answer(const Info& query) const {
                      .runner = spec.runner,
                      .script = spec.script,
                      .failures_max = spec.failures_max};
-  if (const auto report = table_.find(key_of(Kind::kReport, address))) {
+  if (const auto report = table_.find(key_of(RecordKind::kReport, address))) {
     details.report = parsed<JobReport>(*report);
   }
   const std::string savepoints = savepoints_of(address);
   for (Table::Cursor at = table_.at_or_after(savepoints);
        at.valid() && at.key().starts_with(savepoints); at.next()) {
-    KeyParts parts;
+    ParsedTableKey parts;
     (void)parse_key(at.key(), parts);
     details.savepoints.push_back(parts.number);
   }
@@ -763,11 +765,11 @@ Answer State::answer(const Info& query) const {
 }
 
 Answer State::answer(const GetState& query) const {
-  const Address address{query.pool, query.job};
-  if (!table_.find(key_of(Kind::kJob, address)).has_value()) {
+  const PoolScopedName address{query.pool, query.job};
+  if (!table_.find(key_of(RecordKind::kJob, address)).has_value()) {
     return no_such_job();
   }
-  const auto found = table_.find(query.savepoint == 0 ? key_of(Kind::kCheckpoint, address)
+  const auto found = table_.find(query.savepoint == 0 ? key_of(RecordKind::kCheckpoint, address)
                                                       : savepoint_key(address, query.savepoint));
   if (!found.has_value()) {
     return Status(Code::kNotFound, "the job has no such state");
@@ -779,10 +781,10 @@ Answer State::answer(const List& query) const {
   constexpr size_t kShortErrorBytes = 100;
   JobPage page;
   size_t details_bytes = 0;
-  const std::string prefix(1, static_cast<char>(Kind::kJob));
+  const std::string prefix(1, static_cast<char>(RecordKind::kJob));
   for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
-    KeyParts parts;
+    ParsedTableKey parts;
     (void)parse_key(at.key(), parts);
     if (parts.address.name.starts_with(query.prefix)) {
       JobRecord job = parsed<JobRecord>(at.record());
@@ -800,10 +802,10 @@ Answer State::answer(const List& query) const {
 
 Answer State::answer(const ListWorkers& query) const {
   WorkerPage page;
-  const std::string prefix(1, static_cast<char>(Kind::kWorker));
+  const std::string prefix(1, static_cast<char>(RecordKind::kWorker));
   for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
-    KeyParts parts;
+    ParsedTableKey parts;
     (void)parse_key(at.key(), parts);
     if (parts.address.pool.starts_with(query.pool)) {
       const WorkerRecord worker = parsed<WorkerRecord>(at.record());
@@ -819,7 +821,7 @@ Answer State::answer(const ListWorkers& query) const {
 }
 
 Answer State::answer(const Heartbeat& query) const {
-  const std::string key = key_of(Kind::kWorker, {query.pool, query.worker});
+  const std::string key = key_of(RecordKind::kWorker, {query.pool, query.worker});
   if (!table_.find(key).has_value()) {
     return Status(Code::kNotFound,
                   "there is no such worker: its lease has expired, or it has left");
@@ -827,7 +829,7 @@ Answer State::answer(const Heartbeat& query) const {
   HeartbeatResult heartbeat_result;
   if (const auto held = held_.find(key); held != held_.end()) {
     for (const std::string& name : held->second) {
-      const auto record = table_.find(key_of(Kind::kJob, {query.pool, name}));
+      const auto record = table_.find(key_of(RecordKind::kJob, {query.pool, name}));
       heartbeat_result.jobs.push_back({name, parsed<JobRecord>(*record).job_status.token});
     }
   }
@@ -835,7 +837,7 @@ Answer State::answer(const Heartbeat& query) const {
 }
 
 Answer State::answer(const Stats&) const {
-  Usage usage;
+  JobStats usage;
   for (const auto& [pool, jobs] : waiting_) {
     usage.waiting += jobs.size();
   }
@@ -843,8 +845,8 @@ Answer State::answer(const Stats&) const {
     usage.running += jobs.size();
   }
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
-    const Kind kind = static_cast<Kind>(at.key().front());
-    if (kind == Kind::kJob) {
+    const RecordKind kind = static_cast<RecordKind>(at.key().front());
+    if (kind == RecordKind::kJob) {
       const JobRecord job = parsed<JobRecord>(at.record());
       const JobStatus& job_status = job.job_status;
       if (job_status.state == JobState::kRunning && is_slow(job.progress.load)) {
@@ -856,10 +858,10 @@ Answer State::answer(const Stats&) const {
       if (job_status.state == JobState::kWaiting && job_status.resume_at != Stamp()) {
         ++usage.waiting;
       }
-    } else if (kind == Kind::kWorker) {
+    } else if (kind == RecordKind::kWorker) {
       usage.slots += parsed<WorkerRecord>(at.record()).slots;
-    } else if (kind == Kind::kTotals) {
-      usage.totals = parsed<Totals>(at.record());
+    } else if (kind == RecordKind::kTotals) {
+      usage.totals = parsed<EventCounters>(at.record());
     }
   }
   return usage;
@@ -867,7 +869,8 @@ Answer State::answer(const Stats&) const {
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
   if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
-    if (std::string key = key_of(Kind::kWorker, {beat->pool, beat->worker}); has_subject(key)) {
+    if (std::string key = key_of(RecordKind::kWorker, {beat->pool, beat->worker});
+        has_subject(key)) {
       out.push_back(std::move(key));
     }
   }
@@ -886,16 +889,16 @@ void State::restore_begin() {
 }
 
 bool State::on_restored(std::string_view key, std::string_view record) {
-  KeyParts parts;
+  ParsedTableKey parts;
   if (!parse_key(key, parts)) {
     return false;
   }
   switch (parts.kind) {
-    case Kind::kTotals: {
-      Totals totals;
+    case RecordKind::kTotals: {
+      EventCounters totals;
       return read_value(record, totals);
     }
-    case Kind::kJob: {
+    case RecordKind::kJob: {
       JobRecord job;
       if (!read_value(record, job) || job.job_status.resume_at == Stamp::never()) {
         return false;
@@ -904,20 +907,20 @@ bool State::on_restored(std::string_view key, std::string_view record) {
       index(key, job, true);
       return true;
     }
-    case Kind::kSpec: {
+    case RecordKind::kSpec: {
       JobSpec spec;
       return read_value(record, spec);
     }
-    case Kind::kCheckpoint:
-    case Kind::kSavepoint: {
+    case RecordKind::kCheckpoint:
+    case RecordKind::kSavepoint: {
       Checkpoint checkpoint;
       return read_value(record, checkpoint);
     }
-    case Kind::kReport: {
+    case RecordKind::kReport: {
       JobReport report;
       return read_value(record, report);
     }
-    case Kind::kWorker: {
+    case RecordKind::kWorker: {
       WorkerRecord worker;
       if (!read_value(record, worker) || worker.lease_end == Stamp::never()) {
         return false;
@@ -939,21 +942,22 @@ void State::check_invariants() const {
   size_t held = 0;
   size_t pauses = 0;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
-    KeyParts parts;
+    ParsedTableKey parts;
     const bool is_key = parse_key(at.key(), parts);
     ASSERT(is_key);
-    if (parts.kind == Kind::kWorker) {
+    if (parts.kind == RecordKind::kWorker) {
       ++workers;
       ASSERT(due_.contains(parsed<WorkerRecord>(at.record()).lease_end, at.key()));
-    } else if (parts.kind == Kind::kJob) {
+    } else if (parts.kind == RecordKind::kJob) {
       ++jobs;
       const JobRecord job = parsed<JobRecord>(at.record());
       const JobStatus& job_status = job.job_status;
-      ASSERT(table_.find(key_of(Kind::kSpec, parts.address)).has_value());
+      ASSERT(table_.find(key_of(RecordKind::kSpec, parts.address)).has_value());
       ASSERT((job_status.state == JobState::kRunning) == !job_status.token.none());
       if (job_status.state == JobState::kRunning) {
         ++held;
-        const std::string worker = key_of(Kind::kWorker, {parts.address.pool, job_status.worker});
+        const std::string worker =
+            key_of(RecordKind::kWorker, {parts.address.pool, job_status.worker});
         ASSERT(table_.find(worker).has_value() &&
                held_.at(worker).contains(std::string(parts.address.name)));
       } else if (job_status.state == JobState::kWaiting) {
@@ -961,7 +965,7 @@ void State::check_invariants() const {
         ++(rests ? pauses : waiting);
         ASSERT(!rests || due_.contains(job_status.resume_at, at.key()));
       }
-      const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, parts.address));
+      const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, parts.address));
       ASSERT((checkpoint ? parsed<Checkpoint>(*checkpoint).number : 0) == job.progress.checkpoint);
     }
   }

@@ -28,11 +28,11 @@
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"
-#include "verb/machine_verbs.h"
+#include "verb/verb_machine_base.h"
 
 namespace quorate::service::stream {
 
-class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
+class State : public VerbMachineBase<Command, Query, Answer>, private Table::RestoreObserver {
  public:
   static constexpr ServiceId kService = ServiceId::kStream;
   static constexpr ServiceName kName = {"stream", "jobs", "Streams",
@@ -62,7 +62,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const;
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
 
@@ -101,27 +101,28 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Reads a record, or returns false if there is none. String views in `record` are valid until the
   // table changes.
   template <class Record>
-  [[nodiscard]] bool find(Kind kind, const Address& address, Record& record) const;
+  [[nodiscard]] bool find(RecordKind kind, const PoolScopedName& address, Record& record) const;
   // Reads the job's record. Fails with lease_lost unless the command has the fencing token and the
   // worker name of the job's current attempt. The token alone is not unique: it is a log index, and
   // one log entry can hold several commands.
   template <class V>
   [[nodiscard]] Status find_running(const V& command, JobRecord& job) const;
   // Writes the record and updates the derived indexes. `job` may contain views into the old record.
-  void save(const Address& address, const JobRecord& job);
-  void save(const Address& address, const WorkerRecord& worker);
+  void save(const PoolScopedName& address, const JobRecord& job);
+  void save(const PoolScopedName& address, const WorkerRecord& worker);
   void index(std::string_view key, const JobRecord& job, bool add);
 
   // Fails if adding `bytes` and removing the records `replaced` would exceed the size limit.
   [[nodiscard]] Status check_room(uint64_t bytes,
                                   std::initializer_list<std::string> replaced = {}) const;
   [[nodiscard]] Status check_checkpoint_is_kept(const Submit& command) const;
-  [[nodiscard]] Status begin_with(const Submit& command, const Address& job, JobRecord& record);
-  [[nodiscard]] std::vector<std::string_view> needed_places(const Address& job) const;
-  void save_report(const Address& job, const CommitCheckpoint& command, Stamp at);
+  [[nodiscard]] Status begin_with(const Submit& command, const PoolScopedName& job,
+                                  JobRecord& record);
+  [[nodiscard]] std::vector<std::string_view> needed_places(const PoolScopedName& job) const;
+  void save_report(const PoolScopedName& job, const CommitCheckpoint& command, Stamp at);
   // A job that starts from the state of another job shares that job's state file. Fails if one of
   // the files `places` of the job `owner` is still needed in this way, and so must not be deleted.
-  [[nodiscard]] Status check_unused(const Address& owner,
+  [[nodiscard]] Status check_unused(const PoolScopedName& owner,
                                     const std::vector<std::string_view>& places) const;
   // Puts the job at the back of the queue once `pause` has passed.
   static void wait_again(JobRecord& job, const ApplyContext& context, Duration pause);
@@ -130,7 +131,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const;
   // Returns the backoff after this number of consecutive failures.
   [[nodiscard]] static Duration pause_after(uint64_t failures);
-  uint64_t remove_worker(const Address& address, const ApplyContext& context, bool is_lost);
+  uint64_t remove_worker(const PoolScopedName& address, const ApplyContext& context, bool is_lost);
   template <class Change>
   void count(const Change& change);
 

@@ -14,7 +14,7 @@ namespace quorate::service::stream {
 namespace {
 
 using testing::Line;
-using testing::ScriptError;
+using testing::TranscriptError;
 
 std::string text(uint64_t number) { return std::to_string(number); }
 
@@ -85,7 +85,7 @@ class StreamScript final : public MachineScript<State> {
     if (line.verb == "leave") {
       return Leave{.worker = line.arg(0)};
     }
-    throw ScriptError("unknown verb " + line.verb);
+    throw TranscriptError("unknown verb " + line.verb);
   }
 
   static std::optional<Query> make_query(const Line& line) {
@@ -122,7 +122,7 @@ class StreamScript final : public MachineScript<State> {
   static std::string show(const SubmitResult& answer) {
     return answer.created ? "submitted" : "it was there";
   }
-  static std::string show(const EndResult& answer) { return name_of(answer.state); }
+  static std::string show(const JobEndResult& answer) { return name_of(answer.state); }
   static std::string show(const RemoveResult&) { return "gone"; }
   static std::string show(const SavepointResult& answer) {
     return "savepoint " + text(answer.savepoint);
@@ -132,21 +132,21 @@ class StreamScript final : public MachineScript<State> {
       return "nothing";
     }
     const Assignment& job = answer.jobs.front();
-    std::string said = std::string(job.job) + " token " + text(job.token.value()) + " attempt " +
-                       text(job.attempt) + ": " + std::string(job.script);
-    said += job.parallel == 1 ? "" : ", by " + text(job.parallel);
+    std::string printed = std::string(job.job) + " token " + text(job.token.value()) + " attempt " +
+                          text(job.attempt) + ": " + std::string(job.script);
+    printed += job.parallel == 1 ? "" : ", by " + text(job.parallel);
     if (job.checkpoint.number != 0) {
-      said += ", from " + text(job.checkpoint.number) + " " + std::string(job.checkpoint.place) +
-              std::string(job.checkpoint.state);
+      printed += ", from " + text(job.checkpoint.number) + " " + std::string(job.checkpoint.place) +
+                 std::string(job.checkpoint.state);
     }
-    return said;
+    return printed;
   }
   static std::string show(const CommitResult& answer) {
-    std::string said = "complete";
+    std::string printed = "complete";
     for (const std::string_view place : answer.keep) {
-      said += ", keep " + std::string(place);
+      printed += ", keep " + std::string(place);
     }
-    return said;
+    return printed;
   }
   static std::string show(const RescaleResult& answer) { return "by " + text(answer.parallel); }
   static std::string show(const Checkpoint& answer) {
@@ -157,47 +157,48 @@ class StreamScript final : public MachineScript<State> {
   }
   static std::string show(const RunDueResult& answer) { return text(answer.count); }
   std::string show(const JobStatus& job_status, const Progress& progress) {
-    std::string said = name_of(job_status.state);
-    said += job_status.worker.empty() || job_status.state != JobState::kRunning
-                ? ""
-                : " by " + std::string(job_status.worker);
-    said +=
+    std::string printed = name_of(job_status.state);
+    printed += job_status.worker.empty() || job_status.state != JobState::kRunning
+                   ? ""
+                   : " by " + std::string(job_status.worker);
+    printed +=
         job_status.resume_at == Stamp()
             ? ""
             : " for " + text(static_cast<uint64_t>((job_status.resume_at - now()).millis())) + "ms";
-    said += ", attempt " + text(job_status.attempt) + ", checkpoint " + text(progress.checkpoint);
-    said += progress.rows == 0
-                ? ""
-                : ", " + text(progress.rows) + " rows, " + text(progress.rows_per_second) +
-                      " per second, " + text(progress.load.lag) + " behind";
-    said += job_status.failures == 0 ? "" : ", failures " + text(job_status.failures);
-    said += job_status.error.empty() ? "" : " (" + std::string(job_status.error) + ")";
-    return said;
+    printed +=
+        ", attempt " + text(job_status.attempt) + ", checkpoint " + text(progress.checkpoint);
+    printed += progress.rows == 0
+                   ? ""
+                   : ", " + text(progress.rows) + " rows, " + text(progress.rows_per_second) +
+                         " per second, " + text(progress.load.lag) + " behind";
+    printed += job_status.failures == 0 ? "" : ", failures " + text(job_status.failures);
+    printed += job_status.error.empty() ? "" : " (" + std::string(job_status.error) + ")";
+    return printed;
   }
   std::string show(const JobDetails& job) { return show(job.job_status, job.progress); }
   std::string show(const JobPage& answer) {
-    std::string said;
+    std::string printed;
     for (const JobPage::Summary& job : answer.jobs) {
-      said += std::string(job.name) + ": " + show(job.job_status, job.progress) + "\n";
+      printed += std::string(job.name) + ": " + show(job.job_status, job.progress) + "\n";
     }
-    return said + "end";
+    return printed + "end";
   }
   static std::string show(const WorkerPage& answer) {
-    std::string said;
+    std::string printed;
     for (const WorkerPage::Summary& worker : answer.workers) {
-      said +=
+      printed +=
           std::string(worker.name) + ": " + text(worker.jobs) + " of " + text(worker.slots) + "\n";
     }
-    return said + "end";
+    return printed + "end";
   }
   static std::string show(const HeartbeatResult& answer) {
-    std::string said = "alive";
+    std::string printed = "alive";
     for (const HeartbeatResult::Job& job : answer.jobs) {
-      said += ", has " + std::string(job.name) + " " + text(job.token.value());
+      printed += ", has " + std::string(job.name) + " " + text(job.token.value());
     }
-    return said;
+    return printed;
   }
-  static std::string show(const Usage& answer) {
+  static std::string show(const JobStats& answer) {
     return text(answer.waiting) + " wait, " + text(answer.running) + " run, " +
            text(answer.failed) + " failed, " + text(answer.slots) + " slots; " +
            text(answer.totals.checkpoints) + " checkpoints, " + text(answer.totals.failures) +

@@ -20,7 +20,7 @@ namespace {
 
 constexpr Duration kSecond = Duration::seconds(1);
 const Stamp kAt = Stamp::from_micros(99);
-const JobLoad kLoad{9, 10, 11, kSecond, "v", {{"v", 5}, {"w", 1}}, 12, 13};
+const JobLoadMetrics kLoad{9, 10, 11, kSecond, "v", {{"v", 5}, {"w", 1}}, 12, 13};
 
 std::vector<GoldenEncoding<Command>> commands() {
   return {
@@ -73,7 +73,7 @@ std::vector<Answer> answers() {
       {{"s", {1, 2}, 3, {4, 5}}}, {{"v/1", kAt, 6}}, {{7, kAt, kSecond, 8, true}}};
   return {Status(Code::kLeaseLost, "it has ended"),
           SubmitResult{true},
-          EndResult{JobState::kFailed},
+          JobEndResult{JobState::kFailed},
           RemoveResult{},
           SavepointResult{3},
           LeasedJobs{{{"j", Token(3), 2, "x", kSecond, 5, "r", {4, "at", "s"}}}},
@@ -84,7 +84,7 @@ std::vector<Answer> answers() {
           JobPage{{{"j", "p", job_status, progress}}},
           WorkerPage{{{"w", "p", 2, 1, kAt}}},
           HeartbeatResult{{{"j", Token(3)}}},
-          Usage{1, 2, 3, 4, {5, 6, 7}, 8},
+          JobStats{1, 2, 3, 4, {5, 6, 7}, 8},
           RescaleResult{4},
           Checkpoint{4, "at", "s"}};
 }
@@ -93,7 +93,7 @@ TEST(stream_verbs, the_encoding_of_commands_is_stable) { expect_golden(commands(
 TEST(stream_verbs, the_encoding_of_queries_is_stable) { expect_golden(queries()); }
 
 TEST(stream_verbs, records_of_all_releases_are_read) {
-  expect_record<Totals>({"010203"});
+  expect_record<EventCounters>({"010203"});
   expect_record<JobRecord>(
       {"04020301650501670700000000000000080000000000000009000000000000000a00000000000000"
        "0b0c0d000000000000000e0f000000000000001011121314017601017818191a1b1c"});

@@ -111,7 +111,7 @@ struct CommitCheckpoint {
       .word = "partition"};
   static constexpr Rule kChanges = {.text = "The checkpoint is incremental."};
 
-  struct Partition {
+  struct PartitionLag {
     std::string_view name = {};
     uint64_t event_time = 0;
     uint64_t lag = 0;
@@ -120,7 +120,7 @@ struct CommitCheckpoint {
       io("event_time", self.event_time);
       io("lag", self.lag);
     }
-    bool operator==(const Partition&) const = default;
+    bool operator==(const PartitionLag&) const = default;
   };
 
   std::string_view worker = {};
@@ -133,9 +133,9 @@ struct CommitCheckpoint {
   uint64_t bytes = 0;
   uint64_t rows = 0;
   uint64_t event_time = 0;
-  JobLoad load = {};
+  JobLoadMetrics load = {};
   std::vector<JobReport::StepReport> steps = {};
-  std::vector<Partition> partitions = {};
+  std::vector<PartitionLag> partitions = {};
   bool changes = false;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
@@ -158,14 +158,14 @@ struct CommitCheckpoint {
   // number up to ten.
   [[nodiscard]] size_t report_bytes() const {
     size_t size = load.slowest.size();
-    for (const SourceRows& source : load.sources) {
+    for (const SourceRowCount& source : load.sources) {
       size += source.name.size() + 10;
     }
     for (const JobReport::StepReport& step : steps) {
       size +=
           step.name.size() + step.hot_key.size() + step.busy.size() + 2 * step.inputs.size() + 11;
     }
-    for (const Partition& partition : partitions) {
+    for (const PartitionLag& partition : partitions) {
       size += partition.name.size() + 20;
     }
     return size;
@@ -182,7 +182,7 @@ struct CommitCheckpoint {
 };
 
 struct EndAttempt {
-  using Answer = EndResult;
+  using Answer = JobEndResult;
   static constexpr Verb kVerb = {
       .name = "end",
       .text = "Report the outcome of an attempt to run a job. Returns the job's new state.",

@@ -28,7 +28,7 @@ inline constexpr Rule kShownIfSet = {.omit_default = true};
 inline constexpr Rule kNeedName = {.min = 1, .max = limits::kNameBytesMax};
 
 // A number of units of a named resource, such as {"name": "gpu", "count": 2}.
-struct Slots {
+struct ResourceAmount {
   static constexpr Rule kCount = {.min = 1, .max = 1'000'000'000, .example = "1"};
   std::string_view name = {};
   uint64_t count = 1;
@@ -36,7 +36,7 @@ struct Slots {
     io("name", self.name, kNeedName);
     io("count", self.count, kCount);
   }
-  bool operator==(const Slots&) const = default;
+  bool operator==(const ResourceAmount&) const = default;
 };
 
 struct RegisterResult {
@@ -46,8 +46,8 @@ struct RegisterResult {
   bool operator==(const RegisterResult&) const = default;
 };
 
-struct Lease {
-  Attempt attempt = {};
+struct LeasedTask {
+  AttemptId attempt = {};
   std::string_view name = {};
   std::string_view payload = {};
   uint64_t tries = 0;        // number of earlier attempts of this task
@@ -59,7 +59,7 @@ struct Lease {
     io("tries", self.tries);
     io("time_limit", self.time_limit, kShownIfSet);
   }
-  bool operator==(const Lease&) const = default;
+  bool operator==(const LeasedTask&) const = default;
 };
 
 // The result of the requests LeaseTasks and FetchLeases: the tasks that were leased to a worker.
@@ -67,7 +67,7 @@ struct Lease {
 // worker may execute one after the other in one process.
 struct LeaseResult {
   struct Run {
-    RunNumber run = {};  // matches Attempt::run
+    RunNumber run = {};  // matches AttemptId::run
     std::string_view name = {};
     std::string_view shared = {};
     static void fields(auto& self, auto& io) {
@@ -77,7 +77,7 @@ struct LeaseResult {
     }
     bool operator==(const Run&) const = default;
   };
-  std::vector<Lease> tasks = {};
+  std::vector<LeasedTask> tasks = {};
   std::vector<Run> runs = {};  // the runs that these tasks belong to, without duplicates
   // The sequence number of the worker's newest task lease. It is set only in push mode
   // (LeaseTasks::push), in which the cluster assigns tasks without being polled. The worker passes
@@ -91,10 +91,10 @@ struct LeaseResult {
   bool operator==(const LeaseResult&) const = default;
 };
 
-struct ReturnResult {
+struct ReturnTasksResult {
   uint64_t count = 0;
   static void fields(auto& self, auto& io) { io("count", self.count); }
-  bool operator==(const ReturnResult&) const = default;
+  bool operator==(const ReturnTasksResult&) const = default;
 };
 
 // The outcome of an attempt, as a worker reports it and as queries show it.
@@ -136,7 +136,7 @@ struct TaskResult {
       .example = "false",
       .omit_default = true};
 
-  Attempt attempt = {};
+  AttemptId attempt = {};
   Verdict verdict = Verdict::kNone;
   Duration duration = {};
   uint64_t code = 0;
@@ -168,7 +168,7 @@ struct TaskResult {
 };
 
 struct ReportResult {
-  std::vector<Disposition> dispositions = {};
+  std::vector<ResultDisposition> dispositions = {};
   static void fields(auto& self, auto& io) { io("fates", self.dispositions); }
   bool operator==(const ReportResult&) const = default;
 };
@@ -187,7 +187,7 @@ struct LeaveResult {
 
 // The response to a heartbeat. `stop` lists the attempts whose processes the worker must end.
 struct HeartbeatResult {
-  std::vector<Attempt> stop = {};
+  std::vector<AttemptId> stop = {};
   bool draining = false;
   static void fields(auto& self, auto& io) {
     io("stop", self.stop);
@@ -199,7 +199,7 @@ struct HeartbeatResult {
 // ---- results about runs and their tasks
 
 // Task counts by state and by verdict (final result), for one run or for a whole group.
-struct Counts {
+struct TaskCounts {
   static constexpr Rule kBlocked = {.text = "Tasks that are waiting for their dependencies.",
                                     .metric = "blocked_tasks"};
   static constexpr Rule kWaiting = {.text = "Tasks that wait for a worker or for a retry.",
@@ -260,7 +260,7 @@ struct Counts {
   [[nodiscard]] uint64_t ended() const {
     return passed + skipped + failed + lost + cancelled + not_run;
   }
-  bool operator==(const Counts&) const = default;
+  bool operator==(const TaskCounts&) const = default;
 };
 
 // A string that a query builds on the fly, and that the result must therefore own. All other
@@ -303,7 +303,7 @@ struct RunView {
   uint64_t priority = 0;
   uint64_t weight = 0;
   uint64_t tasks = 0;
-  Counts counts = {};
+  TaskCounts counts = {};
   Duration expected_left = {};  // sum of the known durations of the unfinished tasks
   Stamp created_at = {};
   Stamp ended_at = {};
@@ -335,7 +335,7 @@ struct RunView {
 struct WaitResult {
   bool ended = false;
   RunOutcome outcome = RunOutcome::kNone;
-  Counts counts = {};
+  TaskCounts counts = {};
   static void fields(auto& self, auto& io) {
     io("ended", self.ended);
     io("outcome", self.outcome);
@@ -486,7 +486,7 @@ struct WorkerView {
   uint64_t cpu_used = 0;
   uint64_t memory = 0;
   uint64_t memory_used = 0;
-  std::vector<Slots> slots = {};
+  std::vector<ResourceAmount> slots = {};
   std::vector<std::string_view> labels = {};
   std::string_view address = {};
   bool draining = false;
@@ -562,7 +562,7 @@ struct AuditPage {
 };
 
 // The history of a test in its suite: a weighted mean of its durations, and its last results.
-struct HistoryView {
+struct TestHistoryView {
   static constexpr Rule kLast = {.text =
                                      "Recent results, newest first, one letter each: p = passed, F "
                                      "= failed, f = passed after a retry."};
@@ -580,7 +580,7 @@ struct HistoryView {
     io("flakes", self.flakes);
     io("last", self.last, kLast);
   }
-  bool operator==(const HistoryView&) const = default;
+  bool operator==(const TestHistoryView&) const = default;
 };
 
 struct HistoryPage {
@@ -588,7 +588,7 @@ struct HistoryPage {
                                      "If `more` is true, pass this name as `after` to get the next "
                                      "page, even if this page is empty.",
                                  .omit_default = true};
-  std::vector<HistoryView> tests = {};
+  std::vector<TestHistoryView> tests = {};
   bool more = false;
   std::string_view next = {};
   static void fields(auto& self, auto& io) {
@@ -599,7 +599,7 @@ struct HistoryPage {
   bool operator==(const HistoryPage&) const = default;
 };
 
-struct Usage {
+struct TaskStats {
   static constexpr Rule kRuns = {.text = "Runs, including those that have ended.",
                                  .metric = "runs"};
   static constexpr Rule kWorkers = {.text = "Workers.", .metric = "workers"};
@@ -608,22 +608,22 @@ struct Usage {
   uint64_t runs = 0;
   uint64_t workers = 0;
   uint64_t bytes = 0;
-  Counts counts = {};
+  TaskCounts counts = {};
   static void fields(auto& self, auto& io) {
     io("runs", self.runs, kRuns);
     io("workers", self.workers, kWorkers);
     io("bytes", self.bytes, kBytes);
     io("", self.counts);
   }
-  bool operator==(const Usage&) const = default;
+  bool operator==(const TaskStats&) const = default;
 };
 
 // The encoding of a result contains its index in this variant, so new alternatives must be
 // appended.
 using Answer =
     std::variant<Status, SubmitResult, ConfigureResult, CancelResult, DropResult, RegisterResult,
-                 LeaseResult, ReturnResult, ReportResult, DrainResult, LeaveResult, RunDueResult,
-                 HeartbeatResult, RunView, WaitResult, RunPage, TaskPage, EventPage, WorkerPage,
-                 AuditPage, HistoryPage, Usage, RerunResult>;
+                 LeaseResult, ReturnTasksResult, ReportResult, DrainResult, LeaveResult,
+                 RunDueResult, HeartbeatResult, RunView, WaitResult, RunPage, TaskPage, EventPage,
+                 WorkerPage, AuditPage, HistoryPage, TaskStats, RerunResult>;
 
 }  // namespace quorate::service::task

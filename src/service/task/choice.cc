@@ -132,7 +132,7 @@ class CandidateSearch {
   }
 
   [[nodiscard]] std::optional<ChosenTask> first_in(const Run& run) {
-    std::optional<StartOrder> first;
+    std::optional<TaskSortKey> first;
     ChosenTask choice = {.run = run.number};
     for (const auto& [key, line] : run.lines) {
       count(2);
@@ -197,7 +197,7 @@ std::vector<TaskNumber> batch_of(const SchedulerIndex& scheduler, const ChosenTa
     return batch;
   }
   const Run& run = scheduler.runs().at(choice.run);
-  const std::set<StartOrder>& line = run.lines.find(choice.shape->key)->second.find("")->second;
+  const std::set<TaskSortKey>& line = run.lines.find(choice.shape->key)->second.find("")->second;
   const uint64_t shares = kShares * std::max<uint64_t>(run.pool->cpu, 1);
   const Duration longest = std::clamp(run.record->expected_left / static_cast<int64_t>(shares),
                                       kBatchLeast, kBatchDurationMax);
@@ -218,19 +218,20 @@ std::vector<TaskNumber> batch_of(const SchedulerIndex& scheduler, const ChosenTa
         unknown > unknown_max) {
       break;
     }
-    if (line.contains(StartOrder::of(next, task.expected))) {
+    if (line.contains(TaskSortKey::of(next, task.expected))) {
       batch.push_back(next);
     }
   }
   return batch;
 }
 
-size_t leased_bytes(const SchedulerIndex& scheduler, const Attempt& attempt,
+size_t leased_bytes(const SchedulerIndex& scheduler, const AttemptId& attempt,
                     std::set<RunNumber>& runs) {
   const size_t bytes =
       scheduler.table().find(task_key(attempt.run, attempt.task, TaskRecordKind::kSpec))->size();
   if (runs.insert(attempt.run).second) {
-    return bytes + scheduler.table().find(run_key(Kind::kShared, attempt.run)).value_or("").size();
+    return bytes +
+           scheduler.table().find(run_key(RecordKind::kShared, attempt.run)).value_or("").size();
   }
   return bytes;
 }
@@ -263,13 +264,13 @@ NewLeases leased_after(const SchedulerIndex& scheduler, const Worker& worker, Se
 LeaseResult taken_of(const SchedulerIndex& scheduler, const NewLeases& leases) {
   LeaseResult taken{.last = Sequence(leases.last)};
   std::set<RunNumber> seen;
-  for (const Attempt& attempt : leases.tasks) {
+  for (const AttemptId& attempt : leases.tasks) {
     const Run& run = scheduler.runs().at(attempt.run);
     const Task task = scheduler.task_of(run, attempt.task);
     taken.tasks.push_back({attempt, task.spec.name, task.spec.payload, task.task_status.tries - 1,
                            task.spec.time_limit});
     if (seen.insert(attempt.run).second) {
-      const auto shared = scheduler.table().find(run_key(Kind::kShared, attempt.run));
+      const auto shared = scheduler.table().find(run_key(RecordKind::kShared, attempt.run));
       taken.runs.push_back({attempt.run, run.record->name, shared.value_or(std::string_view())});
     }
   }

@@ -22,7 +22,7 @@ struct ChosenTask {
 };
 
 struct NewLeases {
-  std::vector<Attempt> tasks = {};
+  std::vector<AttemptId> tasks = {};
   uint64_t last = 0;  // number of the newest lease among them
 };
 
@@ -43,7 +43,7 @@ struct NewLeases {
 
 // Returns how many bytes a task adds to the response for a worker. The tasks of a run have common
 // settings, which are sent only once. `runs` tracks the runs whose settings are already counted.
-[[nodiscard]] size_t leased_bytes(const SchedulerIndex& scheduler, const Attempt& attempt,
+[[nodiscard]] size_t leased_bytes(const SchedulerIndex& scheduler, const AttemptId& attempt,
                                   std::set<RunNumber>& runs);
 // The leases of a worker are numbered, so that it can ask for those that it has not seen yet.
 // Returns the attempts leased after number `after`, as many as fit into one response. Cancelled

@@ -31,7 +31,7 @@ TEST_F(TaskChoice, tasks_of_unknown_duration_go_first_and_then_the_longest_that_
 
 TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_other_could_run_it) {
   const TaskNumber task = add(run, {.retries = 1});
-  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
   EXPECT_EQ(chosen_for(worker), task);
   Worker& other = make_worker("v", 1);
   EXPECT_EQ(chosen_for(worker), TaskNumber());
@@ -62,8 +62,8 @@ TEST_F(TaskChoice, new_leases_exclude_known_and_cancelled_attempts) {
   Worker& large = make_worker("v", 3);
   lease(run, add(run), large);
   const Sequence known(large.record->leases);
-  const Attempt fresh = lease(run, add(run, {.name = "fresh"}), large);
-  const Attempt cancelled = lease(run, add(run), large);
+  const AttemptId fresh = lease(run, add(run, {.name = "fresh"}), large);
+  const AttemptId cancelled = lease(run, add(run), large);
   (void)tasks.end_unrun(run, cancelled.task, Verdict::kCancelled, next());
   const LeaseResult taken = taken_of(scheduler, leased_after(scheduler, large, known));
   ASSERT_EQ(taken.tasks.size(), 1u);

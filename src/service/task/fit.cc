@@ -23,9 +23,9 @@ bool has_labels(const Worker& worker, const Requirements& needs) {
                      [&worker](std::string_view label) { return has_label(worker, label); });
 }
 
-uint64_t slots_of(const std::vector<Slots>& all, std::string_view name) {
+uint64_t slots_of(const std::vector<ResourceAmount>& all, std::string_view name) {
   uint64_t count = 0;
-  for (const Slots& slots : all) {
+  for (const ResourceAmount& slots : all) {
     if (slots.name == name) {
       count += slots.count;
     }
@@ -43,9 +43,10 @@ uint64_t slots_used(const Worker& worker, std::string_view name) {
 
 bool is_large_enough(const WorkerRecord& record, const Requirements& needs) {
   return needs.cpu <= record.cpu && (record.memory == 0 || needs.memory <= record.memory) &&
-         std::all_of(needs.slots.begin(), needs.slots.end(), [&record](const Slots& slots) {
-           return slots.count <= slots_of(record.slots, slots.name);
-         });
+         std::all_of(needs.slots.begin(), needs.slots.end(),
+                     [&record](const ResourceAmount& slots) {
+                       return slots.count <= slots_of(record.slots, slots.name);
+                     });
 }
 
 auto held_lock(const Pool& pool, const Requirements& needs) {
@@ -79,7 +80,7 @@ std::string size_text(const Requirements& needs) {
   if (needs.memory != 0) {
     text += ", " + std::to_string((needs.memory - 1) / kMebibyte + 1) + " MiB";
   }
-  for (const Slots& slots : needs.slots) {
+  for (const ResourceAmount& slots : needs.slots) {
     text += ", " + std::to_string(slots.count) + " " + readable(slots.name);
   }
   return text;
@@ -139,7 +140,7 @@ bool fits_now(const Pool& pool, const Worker& worker, const Requirements& needs)
   const bool has_room =
       (worker.cpu_used + needs.cpu <= record.cpu || needs.cpu == 0) &&
       (worker.memory_used + needs.memory <= record.memory || record.memory == 0) &&
-      std::all_of(needs.slots.begin(), needs.slots.end(), [&](const Slots& slots) {
+      std::all_of(needs.slots.begin(), needs.slots.end(), [&](const ResourceAmount& slots) {
         return slots_used(worker, slots.name) + slots.count <= slots_of(record.slots, slots.name);
       });
   return !is_taken && (has_room || MUTANT(task_overloads_workers)) &&

@@ -45,7 +45,7 @@ class TaskLimitsTest : public ::testing::Test {
   void work(uint64_t limit, const TaskResult& result) {
     const LeaseResult taken = *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limit});
     std::vector<TaskResult> results;
-    for (const Lease& lease : taken.tasks) {
+    for (const LeasedTask& lease : taken.tasks) {
       results.push_back(result);
       results.back().attempt = lease.attempt;
     }
@@ -55,7 +55,7 @@ class TaskLimitsTest : public ::testing::Test {
   void run_due(Duration silence) {
     for (int steps = 0; state.next_due() <= context.at; ++steps) {
       ASSERT_LT(steps, 100);
-      const ExpiryStep step = state.due_step(context.at, AllSilent(silence));
+      const ExpiryDecision step = state.due_step(context.at, AllSilent(silence));
       if (step.command.empty()) {
         return;
       }
@@ -122,7 +122,7 @@ TEST_F(TaskLimitsTest, a_task_still_times_out_after_its_lost_worker_registers_ag
   ASSERT_TRUE(
       apply(Submit{.run = "r", .tasks = {{.name = "t", .time_limit = Duration::seconds(30)}}})
           .ok());
-  const Attempt attempt = apply(LeaseTasks{.worker = "w", .number = 1})->tasks.at(0).attempt;
+  const AttemptId attempt = apply(LeaseTasks{.worker = "w", .number = 1})->tasks.at(0).attempt;
   context.at = context.at + Duration::seconds(11);
   run_due(Duration::seconds(11));
   ASSERT_EQ(ask(Stats{}).workers, 0u);

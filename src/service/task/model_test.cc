@@ -29,7 +29,7 @@ struct Entry {
   Verdict verdict = Verdict::kNone;
   uint64_t failures = 0;
   std::string worker = {};  // the worker of the latest attempt
-  Attempt attempt = {};
+  AttemptId attempt = {};
 };
 
 class Model {
@@ -173,7 +173,7 @@ class Walk {
     const LeaseResult taken = std::get<LeaseResult>(apply(command));
     ASSERT_EQ(taken.tasks.size(), expected == nullptr ? 0u : 1u);
     if (expected != nullptr) {
-      const Attempt attempt = taken.tasks.front().attempt;
+      const AttemptId attempt = taken.tasks.front().attempt;
       ASSERT_EQ(attempt.task.value(), expected->number);
       if (!expected->attempt.token.none()) {
         older_.push_back({expected->attempt, expected->verdict == Verdict::kLost});
@@ -190,7 +190,8 @@ class Walk {
     const Verdict verdict = prng_.bernoulli(1, 3) ? Verdict::kFailed : Verdict::kPassed;
     if (!older_.empty() && prng_.bernoulli(1, 4)) {
       Older& older = older_[prng_.below(older_.size())];
-      const Disposition expected = older.is_open ? Disposition::kSuperseded : Disposition::kKnown;
+      const ResultDisposition expected =
+          older.is_open ? ResultDisposition::kSuperseded : ResultDisposition::kKnown;
       ASSERT_EQ(report(older.attempt, verdict), expected);
       older.is_open = false;
       return;
@@ -204,17 +205,17 @@ class Walk {
     }
     const bool is_open = entry.state == TaskState::kRunning ||
                          (entry.state == TaskState::kWaiting && entry.verdict == Verdict::kLost);
-    const Disposition disposition = report(entry.attempt, verdict);
+    const ResultDisposition disposition = report(entry.attempt, verdict);
     if (!is_open) {
-      ASSERT_EQ(disposition, Disposition::kKnown);
+      ASSERT_EQ(disposition, ResultDisposition::kKnown);
       return;
     }
     model_.record_result(entry, verdict);
-    ASSERT_EQ(disposition,
-              entry.state == TaskState::kEnded ? Disposition::kCounted : Disposition::kRepeated);
-    counted_ += disposition == Disposition::kCounted ? 1 : 0;
+    ASSERT_EQ(disposition, entry.state == TaskState::kEnded ? ResultDisposition::kCounted
+                                                            : ResultDisposition::kRepeated);
+    counted_ += disposition == ResultDisposition::kCounted ? 1 : 0;
   }
-  Disposition report(const Attempt& attempt, Verdict verdict) {
+  ResultDisposition report(const AttemptId& attempt, Verdict verdict) {
     return std::get<ReportResult>(
                apply(Report{.results = {{.attempt = attempt, .verdict = verdict}}}))
         .dispositions.front();
@@ -227,8 +228,8 @@ class Walk {
         return older.attempt.task == entry.attempt.task;
       });
       if (entry.state == TaskState::kRunning && is_first) {
-        ASSERT_EQ(std::get<ReturnResult>(apply(ReturnTasks{.attempts = {entry.attempt}})).count,
-                  1u);
+        ASSERT_EQ(
+            std::get<ReturnTasksResult>(apply(ReturnTasks{.attempts = {entry.attempt}})).count, 1u);
         entry.state = TaskState::kWaiting;
         entry.attempt = {};
         return;
@@ -263,7 +264,7 @@ class Walk {
   }
 
   struct Older {
-    Attempt attempt = {};
+    AttemptId attempt = {};
     bool is_open = false;  // its result has not been reported
   };
 

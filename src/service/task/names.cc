@@ -7,12 +7,12 @@
 
 namespace quorate::service::task {
 
-std::string text_of(const Attempt& attempt) {
+std::string text_of(const AttemptId& attempt) {
   return std::to_string(attempt.run.value()) + "-" + std::to_string(attempt.task.value()) + "-" +
          std::to_string(attempt.token.value());
 }
 
-Result<Attempt> Attempt::parse(std::string_view text) {
+Result<AttemptId> AttemptId::parse(std::string_view text) {
   uint64_t numbers[3] = {};
   const char* at = text.data();
   const char* const end = at + text.size();
@@ -28,8 +28,8 @@ Result<Attempt> Attempt::parse(std::string_view text) {
     return Status(Code::kInvalidArgument,
                   "an attempt must look like 3-17-4711, as take returned it");
   }
-  return Attempt{RunNumber(numbers[0]), TaskNumber(static_cast<uint32_t>(numbers[1])),
-                 Sequence(numbers[2])};
+  return AttemptId{RunNumber(numbers[0]), TaskNumber(static_cast<uint32_t>(numbers[1])),
+                   Sequence(numbers[2])};
 }
 
 std::string subject_of(char kind, std::string_view pool, std::string_view name, Sequence after) {

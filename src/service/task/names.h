@@ -29,19 +29,19 @@ using Sequence = StrongInteger<struct SequenceTag>;
 //
 // Attempts with the same run and token were leased as one batch (short tasks with the same `family`
 // name may be sent to a worker together).
-struct Attempt {
+struct AttemptId {
   RunNumber run = {};
   TaskNumber task = {};
   Sequence token = {};
-  [[nodiscard]] static Result<Attempt> parse(std::string_view text);
+  [[nodiscard]] static Result<AttemptId> parse(std::string_view text);
   static void fields(auto& self, auto& io) {
     io("run", self.run);
     io("task", self.task);
     io("token", self.token);
   }
-  auto operator<=>(const Attempt&) const = default;
+  auto operator<=>(const AttemptId&) const = default;
 };
-[[nodiscard]] std::string text_of(const Attempt& attempt);
+[[nodiscard]] std::string text_of(const AttemptId& attempt);
 
 enum class RunState : uint8_t {
   kOpen = 0,    // more tasks may be submitted
@@ -90,7 +90,7 @@ inline constexpr size_t kVerdicts = 11;
 }
 
 // Says what the cluster did with a result that a worker has reported.
-enum class Disposition : uint8_t {
+enum class ResultDisposition : uint8_t {
   kCounted = 0,     // the result became the verdict of the task
   kRepeated = 1,    // the result was stored, and the task will be retried
   kKnown = 2,       // the same result was reported before
@@ -126,6 +126,6 @@ inline constexpr std::array<std::string_view, service::task::kVerdicts>
         "none",    "passed",    "skipped", "expected_failure", "unexpected_pass", "failed",
         "crashed", "timed_out", "lost",    "cancelled",        "not_run"};
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::Disposition> = {
+inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::ResultDisposition> = {
     "counted", "repeated", "known", "superseded", "unknown"};
 }  // namespace quorate::verb

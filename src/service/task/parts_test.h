@@ -32,13 +32,13 @@ class TaskParts : public ::testing::Test {
     tasks.add(to, number, task);
     return number;
   }
-  Attempt lease(task::Run& of, TaskNumber task, Worker& to) {
+  AttemptId lease(task::Run& of, TaskNumber task, Worker& to) {
     const Sequence token = of.next_sequence(next());
     ++to.record->leases;
     tasks.lease(of, task, to, token, context);
     return {of.number, task, token};
   }
-  Disposition report(const Attempt& attempt, Verdict verdict) {
+  ResultDisposition report(const AttemptId& attempt, Verdict verdict) {
     return tasks.report(*scheduler.find_run(attempt.run), {.attempt = attempt, .verdict = verdict},
                         next());
   }

@@ -77,9 +77,9 @@ struct List {
                                  .http = "GET /v1/runs"};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names with this prefix.",
-                                   .resource = Resource::kName};
+                                   .resource = ResourceRole::kName};
   static constexpr Rule kOfPool = {
-      .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = Resource::kName};
+      .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = ResourceRole::kName};
   static constexpr Rule kBefore = {
       .text = "Only runs created before this Unix time in milliseconds (created_at_ms)."};
   static constexpr Rule kWhich = {
@@ -199,7 +199,7 @@ struct ListWorkers {
                                  .http = "GET /v1/workers",
                                  .reply = "workers"};
   static constexpr Rule kOfPool = {
-      .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = Resource::kName};
+      .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = ResourceRole::kName};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "Continue after this name."};
 
@@ -265,7 +265,7 @@ struct History {
                                   .max = limits::kNameBytesMax,
                                   .text = "The suite name that the runs were created with.",
                                   .example = R"("backend")",
-                                  .resource = Resource::kName};
+                                  .resource = ResourceRole::kName};
   static constexpr Rule kFlaky = {
       .text = "Only tests that were flaky in their last 30 runs (default: false)."};
   static constexpr Rule kAfter = {.max = limits::kTaskNameBytesMax,
@@ -288,7 +288,7 @@ struct History {
 
 // Returns the counts summed over all runs of a group, for metrics.
 struct Stats {
-  using Answer = Usage;
+  using Answer = TaskStats;
   static void fields(auto&, auto&) {}
   bool operator==(const Stats&) const = default;
 };

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // The encoding of the records in the task machine's table. Numbers in keys are big-endian.
 //
-//   totals        0                                   -> Totals
+//   totals        0                                   -> GroupCounters
 //   worker        1, pool bytes, name                 -> WorkerRecord
 //   run           2, run u64                          -> RunRecord
 //   shared text   3, run u64                          -> the text that all tasks of the run share
-//   unfit worker  4, run u64, name                    -> UnfitRecord
+//   unfit worker  4, run u64, name                    -> UnfitWorkerRecord
 //   task          5, run u64, task u32, 0             -> Submit::Task, as it was submitted
 //   task state    5, run u64, task u32, 1             -> TaskStatus; absent until the state changes
 //   older attempt 5, run u64, task u32, 2, token u64  -> AttemptRecord
-//   test          6, pool bytes, suite bytes, name    -> TestRecord
+//   test          6, pool bytes, suite bytes, name    -> TestHistoryRecord
 //
 // All records of a task are adjacent, so a page of results takes one scan. The payload of a task
 // can be long and never changes, so the mutable state is a separate record.
@@ -27,7 +27,7 @@
 
 namespace quorate::service::task {
 
-enum class Kind : char {
+enum class RecordKind : char {
   kTotals = 0,
   kWorker = 1,
   kRun = 2,
@@ -38,8 +38,8 @@ enum class Kind : char {
 };
 enum class TaskRecordKind : uint8_t { kSpec = 0, kStatus = 1, kAttemptRecord = 2 };
 
-struct KeyParts {
-  Kind kind = Kind::kTotals;
+struct ParsedTableKey {
+  RecordKind kind = RecordKind::kTotals;
   std::string_view pool = {};
   std::string_view suite = {};
   std::string_view name = {};  // the name of a worker or a test
@@ -49,16 +49,16 @@ struct KeyParts {
   Sequence token = {};
 };
 // Returns false if the key is malformed.
-[[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
+[[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parts);
 
 [[nodiscard]] std::string totals_key();
 [[nodiscard]] std::string worker_key(std::string_view pool, std::string_view name);
 // Returns the table key of a run's record of this kind. If a run has many such records (kUnfit and
 // kTask), returns their common key prefix.
-[[nodiscard]] std::string run_key(Kind kind, RunNumber run);
+[[nodiscard]] std::string run_key(RecordKind kind, RunNumber run);
 [[nodiscard]] std::string unfit_key(RunNumber run, std::string_view worker);
 [[nodiscard]] std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind part);
-[[nodiscard]] std::string try_key(const Attempt& attempt);
+[[nodiscard]] std::string try_key(const AttemptId& attempt);
 // Returns the table key of a test's history. Without `name`, returns the prefix of the whole suite.
 [[nodiscard]] std::string test_key(std::string_view pool, std::string_view suite,
                                    std::string_view name = {});
@@ -66,7 +66,7 @@ struct KeyParts {
 // Erases the records whose keys begin with the prefix.
 void erase_all(Table& table, const std::string& prefix);
 
-struct Totals {
+struct GroupCounters {
   RunNumber last_run = {};
   uint64_t attempts = 0;
   uint64_t attempts_lost = 0;
@@ -81,14 +81,14 @@ struct Totals {
     io("superseded", self.superseded);
     io("hand", self.hand);
   }
-  bool operator==(const Totals&) const = default;
+  bool operator==(const GroupCounters&) const = default;
 };
 
 struct WorkerRecord {
   Sequence instance = {};
   uint64_t cpu = 0;
   uint64_t memory = 0;  // zero: no limit
-  std::vector<Slots> slots = {};
+  std::vector<ResourceAmount> slots = {};
   std::vector<std::string_view> labels = {};
   std::string_view address = {};
   Duration lease = {};
@@ -120,7 +120,7 @@ struct WorkerRecord {
   bool operator==(const WorkerRecord&) const = default;
 };
 
-struct Settings {
+struct RunSettings {
   uint64_t priority = 5;
   uint64_t weight = 10;
   uint64_t failures_max = 0;
@@ -141,13 +141,13 @@ struct Settings {
     io("suite", self.suite);
     io("seal_after", self.seal_after);
   }
-  bool operator==(const Settings&) const = default;
+  bool operator==(const RunSettings&) const = default;
 };
 
 struct RunRecord {
   std::string_view pool = {};
   std::string_view name = {};
-  Settings settings = {};
+  RunSettings settings = {};
   RunState state = RunState::kOpen;
   // Normally set when the run ends. If it is set earlier, the run was stopped, and its remaining
   // tasks are being cancelled.
@@ -155,7 +155,7 @@ struct RunRecord {
   std::string_view reason = {};  // the client's reason for cancelling
   bool dropped = false;          // the run was deleted; its tasks are still being erased in batches
   uint64_t tasks = 0;
-  Counts counts = {};
+  TaskCounts counts = {};
   Duration expected_left = {};
   // Worker time used, divided by the run's weight. Within a priority, the run with the smallest
   // value gets the next worker.
@@ -163,7 +163,7 @@ struct RunRecord {
   Sequence last = {};  // the last number issued by Run::next_sequence()
   Stamp created_at = {};
   Stamp ended_at = {};
-  Stamp changed_at = {};  // time of the last change, for Settings::seal_after
+  Stamp changed_at = {};  // time of the last change, for RunSettings::seal_after
   static void fields(auto& self, auto& io) {
     io("pool", self.pool);
     io("name", self.name);
@@ -184,7 +184,7 @@ struct RunRecord {
   bool operator==(const RunRecord&) const = default;
 };
 
-struct UnfitRecord {
+struct UnfitWorkerRecord {
   // A worker can declare itself unable to execute a run's tasks. This is the number of its
   // registration at that time. The worker becomes eligible again when it registers again.
   Sequence instance = {};
@@ -193,7 +193,7 @@ struct UnfitRecord {
     io("instance", self.instance);
     io("text", self.text);
   }
-  bool operator==(const UnfitRecord&) const = default;
+  bool operator==(const UnfitWorkerRecord&) const = default;
 };
 
 // The record of one attempt to run a task. The newest attempt is stored in the task's state
@@ -256,13 +256,13 @@ struct TaskStatus {
   bool operator==(const TaskStatus&) const = default;
 };
 
-struct TestRecord {
+struct TestHistoryRecord {
   static constexpr size_t kResultsMax = 30;
   Duration expected = {};
   uint64_t runs = 0;
   uint64_t failures = 0;
   uint64_t flakes = 0;
-  std::string_view last = {};  // the most recent results, one letter each; see HistoryView
+  std::string_view last = {};  // the most recent results, one letter each; see TestHistoryView
   Stamp at = {};
   static void fields(auto& self, auto& io) {
     io("expected", self.expected);
@@ -272,7 +272,7 @@ struct TestRecord {
     io("last", self.last);
     io("at", self.at);
   }
-  bool operator==(const TestRecord&) const = default;
+  bool operator==(const TestHistoryRecord&) const = default;
 };
 
 }  // namespace quorate::service::task

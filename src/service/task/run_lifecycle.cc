@@ -37,7 +37,7 @@ size_t size_of_task(const Submit::Task& task) {
 // Cancelling or erasing many tasks takes several log entries, and a timer triggers each next step.
 // Returns that timer's name, which must be a table key. The key of the run's record already names
 // the deadline timer, so this timer borrows the key of the run's shared data.
-std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
+std::string work_item(RunNumber run) { return run_key(RecordKind::kShared, run); }
 
 Stamp end_of_time(const RunRecord& run) {
   const Duration limit = run.settings.time_limit;
@@ -68,7 +68,7 @@ Stamp deadline_of(const RunRecord& run) {
   return std::min(end_of_time(run), end_of_idleness(run));
 }
 
-RunOutcome outcome_of(const Counts& counts) {
+RunOutcome outcome_of(const TaskCounts& counts) {
   if (counts.failed + counts.lost + counts.not_run > 0) {
     return RunOutcome::kFailed;
   }
@@ -198,7 +198,7 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
 Status RunLifecycle::check_shared(const Run* run, const SettingsUpdate& plan) const {
   const size_t size = plan.shared.value_or("").size();
   const auto before =
-      run == nullptr ? std::nullopt : table_.find(run_key(Kind::kShared, run->number));
+      run == nullptr ? std::nullopt : table_.find(run_key(RecordKind::kShared, run->number));
   const size_t old = before.value_or("").size();
   if (size > old && !scheduler_.has_room(size - old)) {
     return Status(Code::kQuotaExceeded,
@@ -215,7 +215,7 @@ void RunLifecycle::configure(Run& run, const SettingsUpdate& plan) {
   }
   run.stand_down();
   RunRecord record = *run.record;
-  Settings& settings = record.settings;
+  RunSettings& settings = record.settings;
   set_if(plan.priority, settings.priority);
   set_if(plan.weight, settings.weight);
   set_if(plan.failures_max, settings.failures_max);
@@ -229,7 +229,7 @@ void RunLifecycle::configure(Run& run, const SettingsUpdate& plan) {
   run.stand();
   schedule(run);
   if (plan.shared.has_value()) {
-    table_.put(run_key(Kind::kShared, run.number), *plan.shared);
+    table_.put(run_key(RecordKind::kShared, run.number), *plan.shared);
   }
 }
 
@@ -261,7 +261,7 @@ Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
   if (scheduler_.find_run(command.pool, name) != nullptr) {
     return Status(Code::kAlreadyExists, "the name for the retry is taken: drop the run " + name);
   }
-  const Settings& settings = old->record->settings;
+  const RunSettings& settings = old->record->settings;
   Submit submit = {.run = name,
                    .pool = command.pool,
                    .last = true,
@@ -273,7 +273,7 @@ Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
                             .backoff = settings.backoff,
                             .keep = settings.keep,
                             .suite = settings.suite,
-                            .shared = table_.find(run_key(Kind::kShared, old->number))}};
+                            .shared = table_.find(run_key(RecordKind::kShared, old->number))}};
   size_t others = 0;
   for (const TaskNumber number : std::set(command.tasks.begin(), command.tasks.end())) {
     Result<Submit::Task> task = task_to_retry(*old, number);
@@ -402,9 +402,9 @@ void RunLifecycle::work(Run& run, const ApplyContext& context) {
 }
 
 bool RunLifecycle::purge(Run& run) {
-  const std::string tasks = run_key(Kind::kTask, run.number);
+  const std::string tasks = run_key(RecordKind::kTask, run.number);
   for (;; --steps_left_) {
-    KeyParts parts;
+    ParsedTableKey parts;
     const Table::Cursor first = table_.at_or_after(tasks);
     if (!first.valid() || !first.key().starts_with(tasks)) {
       break;
@@ -415,14 +415,14 @@ bool RunLifecycle::purge(Run& run) {
     (void)parse_key(first.key(), parts);
     tasks_.erase(run, parts.task);
   }
-  erase_all(table_, run_key(Kind::kUnfit, run.number));
+  erase_all(table_, run_key(RecordKind::kUnfit, run.number));
   if (run.has_work) {
     due_.remove(Stamp(), work_item(run.number));
   }
   if (run.deadline != Stamp::never()) {
-    due_.remove(run.deadline, run_key(Kind::kRun, run.number));
+    due_.remove(run.deadline, run_key(RecordKind::kRun, run.number));
   }
-  table_.erase(run_key(Kind::kShared, run.number));
+  table_.erase(run_key(RecordKind::kShared, run.number));
   scheduler_.forget(run);
   return true;
 }
@@ -430,7 +430,7 @@ bool RunLifecycle::purge(Run& run) {
 // Updates the run's two timers: its deadline, and the timer that continues cancelling or erasing
 // its tasks if one log entry was not enough.
 void RunLifecycle::schedule(Run& run) {
-  const std::string key = run_key(Kind::kRun, run.number);
+  const std::string key = run_key(RecordKind::kRun, run.number);
   const Stamp deadline = deadline_of(*run.record);
   if (deadline != run.deadline) {
     if (run.deadline != Stamp::never()) {
@@ -464,7 +464,7 @@ void RunLifecycle::pass_deadline(Run& run, const ApplyContext& context) {
     return;
   }
   if (run.deadline < end_of_time(*run.record)) {
-    run.record->state = RunState::kSealed;  // the run was idle for Settings::seal_after
+    run.record->state = RunState::kSealed;  // the run was idle for RunSettings::seal_after
   } else {
     run.stop(RunOutcome::kTimedOut);
   }

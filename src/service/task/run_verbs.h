@@ -27,7 +27,7 @@ inline constexpr Rule kRunName = {.min = 1,
                                   .max = limits::kNameBytesMax,
                                   .text = "Name of the run, which the client chooses.",
                                   .example = R"("nightly-17")",
-                                  .resource = Resource::kName};
+                                  .resource = ResourceRole::kName};
 // A client needs rights on the pool as well as on the run's name, because submitting a run executes
 // code on the pool's workers. Rights on the name alone would be too weak a check, since many users
 // share name prefixes such as "exec-".
@@ -35,7 +35,7 @@ inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
                                .text = "Name of the worker pool (default: 'default').",
                                .example = R"("default")",
-                               .resource = Resource::kName};
+                               .resource = ResourceRole::kName};
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
 
 // Changes to the settings of a run. An unset field keeps the current setting or, for a new
@@ -113,7 +113,7 @@ struct Submit {
       .rights = rights::kWrite,
       .http = "POST /v1/runs/{run...}/tasks",
       .reply = "added",
-      .said = "{added} added"};
+      .cli_text = "{added} added"};
 
   struct Task {
     static constexpr Rule kName = {
@@ -179,7 +179,7 @@ struct Submit {
     std::string_view family = {};
     uint64_t cpu = 1;
     uint64_t memory = 0;
-    std::vector<Slots> slots = {};
+    std::vector<ResourceAmount> slots = {};
     std::vector<std::string_view> locks = {};
     std::vector<std::string_view> labels = {};
     bool alone = false;
@@ -261,7 +261,7 @@ struct Configure {
       .http = "PUT /v1/runs/{run...}",
       .word = "set",
       .reply = "ok",
-      .said = "{created?made:changed}"};
+      .cli_text = "{created?made:changed}"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -283,7 +283,7 @@ struct Cancel {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/runs/{run...}/cancel",
                                  .reply = "count",
-                                 .said = "cancelled {count}"};
+                                 .cli_text = "cancelled {count}"};
   static constexpr Rule kTasks = {
       .max = limits::kTaskBatchMax,
       .text = "Cancel only the tasks at these positions (default: the whole run).",
@@ -318,7 +318,7 @@ struct Rerun {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/runs/{run...}/retry",
                                  .reply = "run",
-                                 .said = "{run}"};
+                                 .cli_text = "{run}"};
   static constexpr Rule kTasks = {.min = 1,
                                   .max = limits::kTaskBatchMax,
                                   .text = "Positions of the tasks.",
@@ -344,7 +344,7 @@ struct Drop {
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/runs/{run...}",
                                  .reply = "ok",
-                                 .said = "removed"};
+                                 .cli_text = "removed"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;

@@ -51,8 +51,8 @@ void Pool::release(RequirementClass& shape) {
   }
 }
 
-std::vector<Attempt> Worker::attempts() const {
-  std::vector<Attempt> all;
+std::vector<AttemptId> Worker::attempts() const {
+  std::vector<AttemptId> all;
   for (const auto& [key, batch] : batches) {
     for (const TaskNumber task : batch.tasks) {
       all.push_back({key.first, task, key.second});
@@ -67,9 +67,9 @@ void Run::stand_in_line(const Task& task, RequirementClass& shape) {
   const std::string_view avoided = worker_to_avoid(task.task_status);
   auto turns = line.find(avoided);
   if (turns == line.end()) {
-    turns = line.emplace(std::string(avoided), std::set<StartOrder>()).first;
+    turns = line.emplace(std::string(avoided), std::set<TaskSortKey>()).first;
   }
-  turns->second.insert(turns->second.end(), StartOrder::of(task.number, task.spec.expected));
+  turns->second.insert(turns->second.end(), TaskSortKey::of(task.number, task.spec.expected));
   ++record->counts.waiting;
   ++shape.waiting;
   shape.runs.insert(number);
@@ -81,7 +81,7 @@ void Run::stand_in_line(const Task& task, RequirementClass& shape) {
 void Run::leave_line(const Task& task, RequirementClass& shape) {
   const auto line = lines.find(shape.key);
   const auto turns = line->second.find(worker_to_avoid(task.task_status));
-  turns->second.erase(StartOrder::of(task.number, task.spec.expected));
+  turns->second.erase(TaskSortKey::of(task.number, task.spec.expected));
   if (turns->second.empty()) {
     line->second.erase(turns);
   }
@@ -128,7 +128,7 @@ void Run::charge(const Submit::Task& task, Duration worked, Duration before) {
 // first task reserves resources. vacate() releases the resources when the last task ends.
 void Run::occupy(TaskNumber task, const AttemptRecord& attempt, const RequirementClass& shape) {
   Worker& worker = pool->workers.find(attempt.worker)->second;
-  Batch& batch = worker.batches[{number, attempt.token}];
+  LeasedBatch& batch = worker.batches[{number, attempt.token}];
   ++worker.task_count;
   if (batch.shape == nullptr) {
     batch.shape = &shape;
@@ -334,7 +334,7 @@ Worker& SchedulerIndex::find_or_make_worker(std::string_view pool, std::string_v
 }
 
 void SchedulerIndex::forget(Run& run) {
-  table_.erase(run_key(Kind::kRun, run.number));
+  table_.erase(run_key(RecordKind::kRun, run.number));
   std::erase(touched_runs_, &run);
   Pool& pool = *run.pool;
   --pool.runs;
@@ -369,14 +369,14 @@ void SchedulerIndex::touch(Worker& worker) {
 void SchedulerIndex::save(std::string_view hand) {
   for (Run* const run : touched_runs_) {
     run->is_touched = false;
-    table_.put(run_key(Kind::kRun, run->number), encoded(*run->record));
+    table_.put(run_key(RecordKind::kRun, run->number), encoded(*run->record));
   }
   for (Worker* const worker : touched_workers_) {
     worker->is_touched = false;
     table_.put(worker_key(worker->pool->name, worker->name), encoded(*worker->record));
   }
   if (std::exchange(totals_touched_, false)) {
-    Totals totals = totals_;
+    GroupCounters totals = totals_;
     totals.hand = hand;
     table_.put(totals_key(), encoded(totals));
   }
@@ -393,20 +393,20 @@ void SchedulerIndex::clear() {
   workers_ = 0;
 }
 
-void SchedulerIndex::restore(const Totals& totals) {
+void SchedulerIndex::restore(const GroupCounters& totals) {
   totals_ = totals;
   totals_.hand = {};  // the view would dangle: it points into the snapshot data
 }
 
-bool SchedulerIndex::restore(const KeyParts& parts, std::string_view record) {
-  if (parts.kind == Kind::kRun) {
+bool SchedulerIndex::restore(const ParsedTableKey& parts, std::string_view record) {
+  if (parts.kind == RecordKind::kRun) {
     return restore_run(parts.run, record);
   }
   Run* const run = find_run(parts.run);
-  if (run == nullptr || parts.kind == Kind::kShared) {
+  if (run == nullptr || parts.kind == RecordKind::kShared) {
     return run != nullptr;
   }
-  UnfitRecord unfit;
+  UnfitWorkerRecord unfit;
   if (!read_value(record, unfit)) {
     return false;
   }
@@ -445,7 +445,7 @@ std::string SchedulerIndex::describe() const {
     for (const std::string& lock : pool.locks) {
       text += lock;
     }
-    for (const RunOrder& turn : pool.order) {
+    for (const RunSortKey& turn : pool.order) {
       add(turn.rank, turn.served, turn.run.value());
     }
     for (const auto& [name, worker] : pool.workers) {
@@ -471,7 +471,7 @@ std::string SchedulerIndex::describe() const {
     for (const auto& [key, line] : run.lines) {
       for (const auto& [avoided, turns] : line) {
         text.append(key).append(avoided);
-        for (const StartOrder& turn : turns) {
+        for (const TaskSortKey& turn : turns) {
           add(turn.is_known, turn.inverted_duration, turn.task.value());
         }
       }

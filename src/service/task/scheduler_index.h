@@ -34,7 +34,7 @@ struct Requirements {
   std::string_view family = {};
   uint64_t cpu = 1;
   uint64_t memory = 0;
-  std::vector<Slots> slots = {};
+  std::vector<ResourceAmount> slots = {};
   std::vector<std::string_view> locks = {};
   std::vector<std::string_view> labels = {};
   bool alone = false;
@@ -74,20 +74,20 @@ struct RequirementClass {
 
 // The order in which the waiting tasks of a run start. The longest go first, so that no long
 // task is left for the end. Tasks of unknown duration precede all others, since they may be long.
-struct StartOrder {
+struct TaskSortKey {
   bool is_known = false;
   uint64_t inverted_duration = 0;  // bitwise NOT of the duration, so that longer tasks sort first
   TaskNumber task = {};
-  [[nodiscard]] static StartOrder of(TaskNumber task, Duration expected) {
+  [[nodiscard]] static TaskSortKey of(TaskNumber task, Duration expected) {
     return {expected > Duration(), ~static_cast<uint64_t>(expected.micros()), task};
   }
-  auto operator<=>(const StartOrder&) const = default;
+  auto operator<=>(const TaskSortKey&) const = default;
 };
 
 // The waiting tasks that belong to the same run and have the same requirements (Requirements). The
 // key is the name of the worker that last ran the task, because a retry should avoid that worker.
 // Tasks that have not run yet have the empty key.
-using WaitQueue = std::map<std::string, std::set<StartOrder>, std::less<>>;
+using WaitQueue = std::map<std::string, std::set<TaskSortKey>, std::less<>>;
 
 // A task that depends on another task. `needs_success` is a copy from the dependent
 // task's record. Without the copy, that record would be decoded each time a dependency ends, which
@@ -170,9 +170,9 @@ struct Run {
   return !run.record->dropped && !task.none() && task.value() <= run.record->tasks;
 }
 
-// Batch: tasks that a worker has leased together, under the same attempt token. They run in one
+// Tasks that a worker has leased together, under the same attempt token. They run in one
 // process, so the whole batch reserves only the resources of a single task.
-struct Batch {
+struct LeasedBatch {
   const RequirementClass* shape = nullptr;
   uint64_t lease = 0;  // counts the leases granted to this worker; see AttemptRecord::lease
   std::set<TaskNumber> tasks = {};
@@ -191,7 +191,7 @@ struct Worker {
   std::string_view name = {};
   Pool* pool = nullptr;
   OwnedVerb<WorkerRecord> record{WorkerRecord()};
-  std::map<std::pair<RunNumber, Sequence>, Batch> batches = {};
+  std::map<std::pair<RunNumber, Sequence>, LeasedBatch> batches = {};
   uint64_t cpu_used = 0;
   uint64_t memory_used = 0;
   // Units in use of each named resource, such as "gpu". Unused resources have no entry.
@@ -204,7 +204,7 @@ struct Worker {
   // processors.
   void reserve(const Requirements& needs) {
     memory_used += needs.memory;
-    for (const Slots& slots : needs.slots) {
+    for (const ResourceAmount& slots : needs.slots) {
       if (slots.count != 0) {
         slots_used[std::string(slots.name)] += slots.count;
       }
@@ -212,7 +212,7 @@ struct Worker {
   }
   void release(const Requirements& needs) {
     memory_used -= needs.memory;
-    for (const Slots& slots : needs.slots) {
+    for (const ResourceAmount& slots : needs.slots) {
       const auto used = slots_used.find(slots.name);
       if (slots.count != 0 && (used->second -= slots.count) == 0) {
         slots_used.erase(used);
@@ -223,17 +223,17 @@ struct Worker {
   [[nodiscard]] uint64_t cpu_free() const { return record->cpu - std::min(record->cpu, cpu_used); }
   [[nodiscard]] FreeCapacityKey room() const { return {~cpu_free(), name}; }
   // attempts() and running() include cancelled attempts whose processes have not exited yet.
-  [[nodiscard]] std::vector<Attempt> attempts() const;
+  [[nodiscard]] std::vector<AttemptId> attempts() const;
   [[nodiscard]] uint64_t running() const { return task_count; }
 };
 
 // The sort key that decides which run of a pool gets the next free worker. Runs are ordered by
 // priority, highest first, and then by used worker time divided by weight, lowest first.
-struct RunOrder {
+struct RunSortKey {
   uint64_t rank = 0;  // Run::rank()
   uint64_t served = 0;
   RunNumber run = {};
-  auto operator<=>(const RunOrder&) const = default;
+  auto operator<=>(const RunSortKey&) const = default;
 };
 
 struct Pool {
@@ -243,7 +243,7 @@ struct Pool {
   std::map<std::string, RunNumber, std::less<>> names = {};
   std::map<std::string, RequirementClass, std::less<>> shapes = {};
   std::set<std::string, std::less<>> locks = {};  // the locks that running tasks hold
-  std::set<RunOrder> order = {};                  // runs with waiting tasks, in scheduling order
+  std::set<RunSortKey> order = {};                // runs with waiting tasks, in scheduling order
   std::set<FreeCapacityKey> rooms =
       {};  // workers in push mode (LeaseTasks::push), the least busy first
   // Incremented on every change that could make a task available to an idle worker. This
@@ -292,19 +292,19 @@ class SchedulerIndex {
   // Marks a record as dirty, so that save() writes it to the table.
   void touch(Run& run);
   void touch(Worker& worker);
-  [[nodiscard]] Totals& touch_totals() {
+  [[nodiscard]] GroupCounters& touch_totals() {
     totals_touched_ = true;
     return totals_;
   }
   // Writes all dirty records to the table. `hand` is the cursor for evicting old test histories
-  // (SuiteHistory::hand()); it is saved in the Totals record.
+  // (SuiteHistory::hand()); it is saved in the GroupCounters record.
   void save(std::string_view hand);
   void bump_wake_count() { ++wake_count_; }
 
   void clear();
-  void restore(const Totals& totals);
+  void restore(const GroupCounters& totals);
   // Restores a kRun, kShared or kUnfit record from a snapshot. Returns false if it is malformed.
-  [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
+  [[nodiscard]] bool restore(const ParsedTableKey& parts, std::string_view record);
 
   [[nodiscard]] Run* find_run(RunNumber number);
   [[nodiscard]] Run* find_run(std::string_view pool, std::string_view name);
@@ -325,7 +325,7 @@ class SchedulerIndex {
   [[nodiscard]] TaskStatus task_status_of(RunNumber run, TaskNumber number) const;
   // True if the attempt was cancelled or timed out, but its process may still be running. REQUIRES:
   // the run exists.
-  [[nodiscard]] bool is_stopping(const Attempt& attempt) const {
+  [[nodiscard]] bool is_stopping(const AttemptId& attempt) const {
     return runs_.at(attempt.run).stopping.contains({attempt.task, attempt.token});
   }
   // Returns true if the table may grow by `bytes`.
@@ -334,7 +334,7 @@ class SchedulerIndex {
   [[nodiscard]] const Table& table() const { return table_; }
   [[nodiscard]] const Pools& pools() const { return pools_; }
   [[nodiscard]] const std::map<RunNumber, Run>& runs() const { return runs_; }
-  [[nodiscard]] const Totals& totals() const { return totals_; }
+  [[nodiscard]] const GroupCounters& totals() const { return totals_; }
   [[nodiscard]] size_t workers() const { return workers_; }
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   [[nodiscard]] state::YieldCounter& yields() const { return yields_; }
@@ -354,7 +354,7 @@ class SchedulerIndex {
   mutable state::YieldCounter yields_;
   Pools pools_;
   std::map<RunNumber, Run> runs_;
-  Totals totals_;  // Totals::hand is left empty here; save() fills it in
+  GroupCounters totals_;  // GroupCounters::hand is left empty here; save() fills it in
   size_t workers_ = 0;
   uint64_t wake_count_ = 0;
   bool totals_touched_ = false;  // this and the next two members list what save() must write

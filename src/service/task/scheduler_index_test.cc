@@ -23,9 +23,9 @@ TEST_F(TaskBook, scheduler_changes_are_written_to_the_state_table_only_on_save) 
   EXPECT_EQ(table.size(), 0u);
   scheduler.save("hand");
   scheduler.check_invariants();
-  EXPECT_EQ(parsed<RunRecord>(*table.find(run_key(Kind::kRun, run.number))).served, 7u);
-  EXPECT_EQ(parsed<Totals>(*table.find(totals_key())),
-            (Totals{.last_run = run.number, .hand = "hand"}));
+  EXPECT_EQ(parsed<RunRecord>(*table.find(run_key(RecordKind::kRun, run.number))).served, 7u);
+  EXPECT_EQ(parsed<GroupCounters>(*table.find(totals_key())),
+            (GroupCounters{.last_run = run.number, .hand = "hand"}));
   EXPECT_TRUE(scheduler.has_room(1'000 - table.bytes()));
   EXPECT_FALSE(scheduler.has_room(1'001 - table.bytes()));
 }
@@ -73,16 +73,17 @@ TEST_F(TaskBook, the_run_with_the_least_service_per_weight_is_scheduled_first) {
 
 TEST_F(TaskBook, invalid_records_are_refused) {
   const auto restores = [this](uint64_t number, const RunRecord& record) {
-    return scheduler.restore({.kind = Kind::kRun, .run = RunNumber(number)}, encoded(record));
+    return scheduler.restore({.kind = RecordKind::kRun, .run = RunNumber(number)}, encoded(record));
   };
-  EXPECT_FALSE(scheduler.restore({.kind = Kind::kShared, .run = RunNumber(1)}, ""));
+  EXPECT_FALSE(scheduler.restore({.kind = RecordKind::kShared, .run = RunNumber(1)}, ""));
   EXPECT_FALSE(restores(1, {.name = "r"}));
   EXPECT_FALSE(restores(1, {.pool = "p", .name = "r", .settings = {.priority = 10}}));
   EXPECT_FALSE(restores(1, {.pool = "p", .name = "r", .settings = {.weight = 0}}));
   EXPECT_TRUE(restores(1, {.pool = "p", .name = "r"}));
   EXPECT_TRUE(restores(2, {.pool = "p", .name = "r", .dropped = true}));
   EXPECT_FALSE(restores(3, {.pool = "p", .name = "r"})) << "the name is taken";
-  EXPECT_FALSE(scheduler.restore({.kind = Kind::kUnfit, .name = "w", .run = RunNumber(1)}, "\xff"));
+  EXPECT_FALSE(
+      scheduler.restore({.kind = RecordKind::kUnfit, .name = "w", .run = RunNumber(1)}, "\xff"));
 }
 
 }  // namespace

@@ -64,20 +64,20 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
 
 std::string State::run_first_due(const RenewedLeases& renewed, const ApplyContext& context) {
   const std::string key(due_.first_item());
-  KeyParts parts;
+  ParsedTableKey parts;
   const bool is_key = parse_key(key, parts);
   ASSERT(is_key);
-  if (parts.kind == Kind::kWorker) {
+  if (parts.kind == RecordKind::kWorker) {
     dispatcher_.run_due(*scheduler_.find_worker(parts.pool, parts.name), renewed, context);
     return std::string(parts.pool);
   }
   Run& run = *scheduler_.find_run(parts.run);
   std::string pool(run.pool->name);  // the pool may be deleted with its last run
-  if (parts.kind == Kind::kRun) {
+  if (parts.kind == RecordKind::kRun) {
     runs_.pass_deadline(run, context);
     return pool;
   }
-  if (parts.kind == Kind::kTask) {
+  if (parts.kind == RecordKind::kTask) {
     tasks_.run_due(run, parts.task, context);
   }
   runs_.work(run, context);
@@ -90,11 +90,11 @@ std::string State::due_command(Stamp now) const {
   return command;
 }
 
-ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
+ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heard) const {
   const auto lease_of = [this](std::string_view item) {
-    KeyParts parts;
+    ParsedTableKey parts;
     (void)parse_key(item, parts);
-    return parts.kind == Kind::kWorker
+    return parts.kind == RecordKind::kWorker
                ? std::optional(scheduler_.find_worker(parts.pool, parts.name)->record->lease)
                : std::nullopt;
   };
@@ -132,24 +132,24 @@ Status State::restore_end() {
 // Records arrive in key order: workers before runs, runs before tasks, and the definition of a task
 // before its state.
 bool State::on_restored(std::string_view key, std::string_view record) {
-  KeyParts parts;
+  ParsedTableKey parts;
   if (!parse_key(key, parts)) {
     return false;
   }
   switch (parts.kind) {
-    case Kind::kTotals: {
-      Totals totals;
+    case RecordKind::kTotals: {
+      GroupCounters totals;
       const bool is_valid = read_value(record, totals);
       scheduler_.restore(totals);
       suites_.restore_hand(totals.hand);
       return is_valid;
     }
-    case Kind::kWorker: return dispatcher_.restore(parts, record);
-    case Kind::kRun:
-    case Kind::kShared:
-    case Kind::kUnfit: return scheduler_.restore(parts, record);
-    case Kind::kTask: return tasks_.restore(parts, record);
-    case Kind::kTest: return suites_.restore(record);
+    case RecordKind::kWorker: return dispatcher_.restore(parts, record);
+    case RecordKind::kRun:
+    case RecordKind::kShared:
+    case RecordKind::kUnfit: return scheduler_.restore(parts, record);
+    case RecordKind::kTask: return tasks_.restore(parts, record);
+    case RecordKind::kTest: return suites_.restore(record);
   }
   return false;
 }
@@ -202,8 +202,8 @@ std::string_view message_of(const AttemptRecord& last) {
   return last.message;
 }
 
-TaskResult result_of(const Attempt& attempt, const AttemptRecord& last, bool details) {
-  return {.attempt = last.token.none() ? Attempt() : attempt,
+TaskResult result_of(const AttemptId& attempt, const AttemptRecord& last, bool details) {
+  return {.attempt = last.token.none() ? AttemptId() : attempt,
           .verdict = last.verdict,
           .duration = last.duration,
           .code = last.code,
@@ -262,7 +262,7 @@ RunView view_of(const SchedulerIndex& scheduler, const Run& run, WaitExplainer& 
                   .waits = explainer.of(run)};
   for (const auto& [worker, instance] : run.unfit) {
     view.unfit.push_back(
-        parsed<UnfitRecord>(*scheduler.table().find(unfit_key(run.number, worker))).text);
+        parsed<UnfitWorkerRecord>(*scheduler.table().find(unfit_key(run.number, worker))).text);
   }
   return view;
 }
@@ -531,14 +531,14 @@ Answer answer(const SchedulerIndex& scheduler, const Heartbeat& query) {
   RETURN_IF_ERROR(found);
   const Worker& worker = **found;
   HeartbeatResult heartbeat_result = {.draining = worker.record->draining};
-  for (const Attempt& attempt : query.held) {
+  for (const AttemptId& attempt : query.held) {
     const auto batch = worker.batches.find({attempt.run, attempt.token});
     if (batch == worker.batches.end() || !batch->second.tasks.contains(attempt.task) ||
         scheduler.is_stopping(attempt)) {
       heartbeat_result.stop.push_back(attempt);
     }
   }
-  for (const Attempt& attempt : worker.attempts()) {
+  for (const AttemptId& attempt : worker.attempts()) {
     if (scheduler.is_stopping(attempt) &&
         std::find(query.held.begin(), query.held.end(), attempt) == query.held.end()) {
       heartbeat_result.stop.push_back(attempt);
@@ -555,9 +555,9 @@ Answer answer(const SchedulerIndex& scheduler, const FetchLeases& query) {
 }
 
 Answer answer(const SchedulerIndex& scheduler, const Stats&) {
-  Usage usage = {.runs = scheduler.runs().size(),
-                 .workers = scheduler.workers(),
-                 .bytes = scheduler.table().bytes()};
+  TaskStats usage = {.runs = scheduler.runs().size(),
+                     .workers = scheduler.workers(),
+                     .bytes = scheduler.table().bytes()};
   for (const auto& [number, run] : scheduler.runs()) {
     add_up(run.record->counts, usage.counts);
   }

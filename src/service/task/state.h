@@ -4,13 +4,13 @@
 // All persistent state is in a Table (record.h). State owns the components below, and passes each
 // command, timer and restored record to the right one. A component uses only those in lower rows:
 //
-//   Dispatcher       the commands of workers, and scheduling (choice.h)
-//   RunLifecycle     the commands on runs; long ones, such as cancelling, proceed in steps
-//   TaskLifecycle    the life cycle of one task
-//   SchedulerIndex   pools, runs and workers in memory
-//   SuiteHistory     the durations of tests
-//   Table            the records
-//   DeadlineQueue    their timers
+//   WorkerCommandExecutor  the commands of workers, and scheduling (choice.h)
+//   RunLifecycle           the commands on runs; long ones, such as cancelling, proceed in steps
+//   TaskLifecycle          the life cycle of one task
+//   SchedulerIndex         pools, runs and workers in memory
+//   SuiteHistory           the durations of tests
+//   Table                  the records
+//   DeadlineQueue          their timers
 //
 // Invariants:
 //   1. A rejected command changes nothing.
@@ -25,21 +25,21 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/task/dispatcher.h"
 #include "service/task/run_lifecycle.h"
 #include "service/task/scheduler_index.h"
 #include "service/task/suite_history.h"
 #include "service/task/task_lifecycle.h"
 #include "service/task/verbs.h"
+#include "service/task/worker_command_executor.h"
 #include "state/deadline_queue.h"
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"
-#include "verb/machine_verbs.h"
+#include "verb/verb_machine_base.h"
 
 namespace quorate::service::task {
 
-class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
+class State : public VerbMachineBase<Command, Query, Answer>, private Table::RestoreObserver {
  public:
   static constexpr ServiceId kService = ServiceId::kTask;
   static constexpr bool kMayYield = true;  // scheduling can scan thousands of runs
@@ -66,11 +66,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // A counter that increases with each change that a client may be waiting for. It is local to this
   // process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return scheduler_.wake_count(); }
-  [[nodiscard]] const LostWorkers& lost_workers() const { return dispatcher_.lost_workers(); }
+  [[nodiscard]] const LostWorkerStats& lost_workers() const { return dispatcher_.lost_workers(); }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const;
+  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard) const;
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
 
@@ -102,7 +102,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   SuiteHistory suites_{table_};
   TaskLifecycle tasks_{table_, due_, scheduler_, suites_};
   RunLifecycle runs_{table_, due_, scheduler_, tasks_};
-  Dispatcher dispatcher_{table_, due_, scheduler_, tasks_, runs_};
+  WorkerCommandExecutor dispatcher_{table_, due_, scheduler_, tasks_, runs_};
 };
 
 static_assert(Machine<State> && HasLeases<State>);

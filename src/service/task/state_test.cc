@@ -18,7 +18,7 @@ namespace quorate::service::task {
 namespace {
 
 using testing::Line;
-using testing::ScriptError;
+using testing::TranscriptError;
 
 std::string text(uint64_t number) { return std::to_string(number); }
 
@@ -32,7 +32,7 @@ Enum value_named(std::string_view name) {
   const auto& names = kNamesOf<Enum>;
   const auto found = std::find(names.begin(), names.end(), name);
   if (found == names.end()) {
-    throw ScriptError("no such word: " + std::string(name));
+    throw TranscriptError("no such word: " + std::string(name));
   }
   return static_cast<Enum>(found - names.begin());
 }
@@ -106,33 +106,33 @@ class TaskScript final : public MachineScript<State> {
     std::map<uint64_t, uint64_t> tasks;
     for (uint64_t left = line.arg_number(1); left > 0; --left) {
       const Answer answer = apply(LeaseTasks{.worker = line.arg(0), .number = ++takes_});
-      for (const Lease& lease : std::get<LeaseResult>(answer).tasks) {
-        const Attempt attempt = lease.attempt;  // the next command invalidates the answer's views
+      for (const LeasedTask& lease : std::get<LeaseResult>(answer).tasks) {
+        const AttemptId attempt = lease.attempt;  // the next command invalidates the answer's views
         ++tasks[attempt.run.value()];
         (void)apply(Report{.results = {{.attempt = attempt, .verdict = Verdict::kPassed}}});
         break;
       }
     }
-    std::string said;
+    std::string printed;
     for (const auto& [run, count] : tasks) {
-      said += (said.empty() ? "" : ", ") + text(count) + " of run " + text(run);
+      printed += (printed.empty() ? "" : ", ") + text(count) + " of run " + text(run);
     }
-    return said;
+    return printed;
   }
 
   // why RUN: shows why the run is waiting, and then why each of its tasks is.
   std::string why(std::string_view run) {
-    std::string said;
+    std::string printed;
     const Answer info = ask(Info{.run = run});
     for (const WaitReason& wait_reason : std::get<RunView>(info).waits) {
-      said += text(wait_reason.tasks) + (wait_reason.is_stuck ? " stuck: " : " wait: ") +
-              wait_reason.why.text + "\n";
+      printed += text(wait_reason.tasks) + (wait_reason.is_stuck ? " stuck: " : " wait: ") +
+                 wait_reason.why.text + "\n";
     }
     const Answer page = ask(ListResults{.run = run, .which = ListResults::StateFilter::kWaiting});
     for (const TaskView& task : std::get<TaskPage>(page).tasks) {
-      said += "  " + std::string(task.name) + ": " + task.why.text + "\n";
+      printed += "  " + std::string(task.name) + ": " + task.why.text + "\n";
     }
-    return said + "end";
+    return printed + "end";
   }
 
   // --- From a line to a verb -----------------------------------------------------------------
@@ -176,9 +176,9 @@ class TaskScript final : public MachineScript<State> {
     }
     return submit;
   }
-  static std::vector<Slots> slots_of(const Line& line) {
-    return line.has("gpu") ? std::vector<Slots>{{"gpu", line.option_number("gpu")}}
-                           : std::vector<Slots>();
+  static std::vector<ResourceAmount> slots_of(const Line& line) {
+    return line.has("gpu") ? std::vector<ResourceAmount>{{"gpu", line.option_number("gpu")}}
+                           : std::vector<ResourceAmount>();
   }
 
   // By default, the worker claims to hold all tasks that it has taken and not yet reported.
@@ -198,7 +198,7 @@ class TaskScript final : public MachineScript<State> {
     Report report;
     const Verdict verdict = value_named<Verdict>(line.args.back());
     for (size_t at = 0; at + 1 < line.args.size(); ++at) {
-      const Attempt attempt = attempt_of(line.args[at]);
+      const AttemptId attempt = attempt_of(line.args[at]);
       report.results.push_back({.attempt = attempt,
                                 .verdict = verdict,
                                 .duration = duration_of(line, "time"),
@@ -210,17 +210,17 @@ class TaskScript final : public MachineScript<State> {
     return report;
   }
   // "slow" names the latest attempt of that task, and "slow:1" its first.
-  Attempt attempt_of(const std::string& word) const {
+  AttemptId attempt_of(const std::string& word) const {
     const size_t colon = word.find(':');
     const auto found = attempts_.find(word.substr(0, colon));
     if (found == attempts_.end()) {
-      throw ScriptError("nobody has taken " + word);
+      throw TranscriptError("nobody has taken " + word);
     }
     return colon == std::string::npos
                ? found->second.back()
                : found->second.at(testing::parse_number(word.substr(colon + 1)) - 1);
   }
-  void forget(const Attempt& attempt) {
+  void forget(const AttemptId& attempt) {
     for (auto& [worker, attempts] : held_) {
       attempts.erase(attempt);
     }
@@ -255,7 +255,7 @@ class TaskScript final : public MachineScript<State> {
       return parse_take(line);
     }
     if (line.verb == "return") {
-      const Attempt attempt = attempt_of(line.arg(0));
+      const AttemptId attempt = attempt_of(line.arg(0));
       forget(attempt);
       return ReturnTasks{
           .attempts = {attempt}, .unfit = line.has("unfit"), .reason = option_text(line, "unfit")};
@@ -269,7 +269,7 @@ class TaskScript final : public MachineScript<State> {
     if (line.verb == "leave") {
       return Leave{.worker = line.arg(0)};
     }
-    throw ScriptError("unknown verb " + line.verb);
+    throw TranscriptError("unknown verb " + line.verb);
   }
 
   std::optional<Query> make_query(const Line& line) {
@@ -307,7 +307,7 @@ class TaskScript final : public MachineScript<State> {
       return History{.suite = line.arg(0), .flaky = is_set(line, "flaky")};
     }
     if (line.verb == "beat") {
-      const std::set<Attempt>& held = held_[line.arg(0)];
+      const std::set<AttemptId>& held = held_[line.arg(0)];
       return Heartbeat{.worker = line.arg(0), .held = {held.begin(), held.end()}};
     }
     if (line.verb == "next") {
@@ -340,26 +340,29 @@ class TaskScript final : public MachineScript<State> {
     return "instance " + text(answer.instance.value());
   }
   std::string show(const LeaseResult& answer) {
-    std::string said;
+    std::string printed;
     last_[taker_] = answer.last;
-    for (const Lease& lease : answer.tasks) {
+    for (const LeasedTask& lease : answer.tasks) {
       held_[taker_].insert(lease.attempt);
       attempts_[std::string(lease.name)].push_back(lease.attempt);
-      said += (said.empty() ? "" : ", ") + text_of_attempt(lease.attempt) + " " +
-              std::string(lease.name) + (lease.tries == 0 ? "" : " try " + text(lease.tries + 1));
+      printed += (printed.empty() ? "" : ", ") + text_of_attempt(lease.attempt) + " " +
+                 std::string(lease.name) +
+                 (lease.tries == 0 ? "" : " try " + text(lease.tries + 1));
     }
-    return said.empty() ? "nothing" : said;
+    return printed.empty() ? "nothing" : printed;
   }
-  static std::string text_of_attempt(const Attempt& attempt) {
+  static std::string text_of_attempt(const AttemptId& attempt) {
     return service::task::text_of(attempt);
   }
-  static std::string show(const ReturnResult& answer) { return "returned " + text(answer.count); }
+  static std::string show(const ReturnTasksResult& answer) {
+    return "returned " + text(answer.count);
+  }
   static std::string show(const ReportResult& answer) {
-    std::string said;
-    for (const Disposition disposition : answer.dispositions) {
-      said += (said.empty() ? "" : " ") + named(disposition);
+    std::string printed;
+    for (const ResultDisposition disposition : answer.dispositions) {
+      printed += (printed.empty() ? "" : " ") + named(disposition);
     }
-    return said;
+    return printed;
   }
   static std::string show(const DrainResult& answer) { return text(answer.running) + " running"; }
   static std::string show(const LeaveResult& answer) {
@@ -367,103 +370,105 @@ class TaskScript final : public MachineScript<State> {
   }
   static std::string show(const RunDueResult& answer) { return text(answer.count); }
   static std::string show(const HeartbeatResult& answer) {
-    std::string said = answer.draining ? "draining" : "alive";
-    for (const Attempt& attempt : answer.stop) {
-      said += ", stop " + text_of_attempt(attempt);
+    std::string printed = answer.draining ? "draining" : "alive";
+    for (const AttemptId& attempt : answer.stop) {
+      printed += ", stop " + text_of_attempt(attempt);
     }
-    return said;
+    return printed;
   }
-  static std::string show(const Counts& counts) {
-    std::string said;
-    const auto add = [&said](std::string_view name, uint64_t number, const Rule&) {
-      said += number == 0 ? "" : ", " + text(number) + " " + std::string(name);
+  static std::string show(const TaskCounts& counts) {
+    std::string printed;
+    const auto add = [&printed](std::string_view name, uint64_t number, const Rule&) {
+      printed += number == 0 ? "" : ", " + text(number) + " " + std::string(name);
     };
-    Counts::fields(counts, add);
-    return said;
+    TaskCounts::fields(counts, add);
+    return printed;
   }
   static std::string show(const RunView& run) {
-    std::string said = std::string(run.name) + " " + named(run.state);
-    said += run.outcome == RunOutcome::kNone ? "" : " " + named(run.outcome);
-    said += run.reason.empty() ? "" : " (" + std::string(run.reason) + ")";
-    said += ": " + text(run.tasks) + " tasks" + show(run.counts);
+    std::string printed = std::string(run.name) + " " + named(run.state);
+    printed += run.outcome == RunOutcome::kNone ? "" : " " + named(run.outcome);
+    printed += run.reason.empty() ? "" : " (" + std::string(run.reason) + ")";
+    printed += ": " + text(run.tasks) + " tasks" + show(run.counts);
     for (const std::string_view unfit : run.unfit) {
-      said += "; unfit " + std::string(unfit);
+      printed += "; unfit " + std::string(unfit);
     }
-    return said;
+    return printed;
   }
   static std::string show(const WaitResult& answer) {
     return answer.ended ? named(answer.outcome) + show(answer.counts) : "it has not ended";
   }
   static std::string show(const RunPage& answer) {
-    std::string said;
+    std::string printed;
     for (const RunView& run : answer.runs) {
-      said += show(run) + "\n";
+      printed += show(run) + "\n";
     }
-    return said + (answer.more ? "more" : "end");
+    return printed + (answer.more ? "more" : "end");
   }
   static std::string show(const TaskView& task) {
-    std::string said =
+    std::string printed =
         text(task.task.value()) + " " + std::string(task.name) + " " +
         (task.state == TaskState::kEnded ? named(task.result.verdict) : named(task.state));
-    said += task.flaky ? " flaky" : "";
-    said += task.worker.empty() ? "" : " on " + std::string(task.worker);
-    said += task.tries < 2 ? "" : " in " + text(task.tries) + " tries";
-    said += task.result.message.empty() ? "" : " (" + std::string(task.result.message) + ")";
-    said += task.result.value.empty() ? "" : " = " + std::string(task.result.value);
+    printed += task.flaky ? " flaky" : "";
+    printed += task.worker.empty() ? "" : " on " + std::string(task.worker);
+    printed += task.tries < 2 ? "" : " in " + text(task.tries) + " tries";
+    printed += task.result.message.empty() ? "" : " (" + std::string(task.result.message) + ")";
+    printed += task.result.value.empty() ? "" : " = " + std::string(task.result.value);
     for (const AttemptView& other : task.others) {
-      said += "; " + text_of_attempt(other.result.attempt) + " " + named(other.result.verdict) +
-              " on " + std::string(other.worker) + (other.superseded ? " superseded" : "");
+      printed += "; " + text_of_attempt(other.result.attempt) + " " + named(other.result.verdict) +
+                 " on " + std::string(other.worker) + (other.superseded ? " superseded" : "");
     }
-    return said;
+    return printed;
   }
   static std::string show(const TaskPage& answer) {
-    std::string said;
+    std::string printed;
     for (const TaskView& task : answer.tasks) {
-      said += show(task) + "\n";
+      printed += show(task) + "\n";
     }
-    return said + (answer.more ? "more after " + text(answer.next) : "end");
+    return printed + (answer.more ? "more after " + text(answer.next) : "end");
   }
   static std::string show(const EventPage& answer) {
-    std::string said;
+    std::string printed;
     for (const TaskView& task : answer.tasks) {
-      said += "@" + text(task.sequence.value()) + " " + show(task) + "\n";
+      printed += "@" + text(task.sequence.value()) + " " + show(task) + "\n";
     }
-    return said + (answer.ended ? "ended" : "so far");
+    return printed + (answer.ended ? "ended" : "so far");
   }
   static std::string show(const WorkerPage& answer) {
-    std::string said;
+    std::string printed;
     for (const WorkerView& worker : answer.workers) {
-      said += std::string(worker.name) + ": " + text(worker.cpu_used) + " of " + text(worker.cpu) +
-              " cpu, " + text(worker.running) + " running, " + text(worker.done) + " done, " +
-              text(worker.failed) + " failed" + (worker.draining ? ", draining" : "") + "\n";
+      printed += std::string(worker.name) + ": " + text(worker.cpu_used) + " of " +
+                 text(worker.cpu) + " cpu, " + text(worker.running) + " running, " +
+                 text(worker.done) + " done, " + text(worker.failed) + " failed" +
+                 (worker.draining ? ", draining" : "") + "\n";
     }
-    return said + (answer.more ? "more" : "end");
+    return printed + (answer.more ? "more" : "end");
   }
   static std::string show(const AuditPage& answer) {
-    std::string said;
+    std::string printed;
     for (const AuditEntry& proof : answer.tasks) {
-      said += text(proof.task.value()) + " " + named(proof.verdict) + " leased " +
-              text(proof.token.value()) + " counted " + text(proof.counted.value()) + " tries " +
-              text(proof.tries) +
-              (proof.superseded == 0 ? "" : " superseded " + text(proof.superseded)) + "\n";
+      printed += text(proof.task.value()) + " " + named(proof.verdict) + " leased " +
+                 text(proof.token.value()) + " counted " + text(proof.counted.value()) + " tries " +
+                 text(proof.tries) +
+                 (proof.superseded == 0 ? "" : " superseded " + text(proof.superseded)) + "\n";
     }
-    return said + text(answer.ended) + " of " + text(answer.submitted) + " ended, run " +
+    return printed + text(answer.ended) + " of " + text(answer.submitted) + " ended, run " +
            named(answer.state);
   }
   static std::string show(const HistoryPage& answer) {
-    std::string said;
-    for (const HistoryView& test : answer.tests) {
-      said += std::string(test.name) + " " + text(static_cast<uint64_t>(test.expected.millis())) +
-              "ms " + text(test.runs) + " runs " + std::string(test.last) + "\n";
+    std::string printed;
+    for (const TestHistoryView& test : answer.tests) {
+      printed += std::string(test.name) + " " +
+                 text(static_cast<uint64_t>(test.expected.millis())) + "ms " + text(test.runs) +
+                 " runs " + std::string(test.last) + "\n";
     }
-    return said + (answer.more ? "more" : "end");
+    return printed + (answer.more ? "more" : "end");
   }
-  static std::string show(const Usage& answer) {
+  static std::string show(const TaskStats& answer) {
     return text(answer.runs) + " runs, " + text(answer.workers) + " workers" + show(answer.counts);
   }
 
-  std::map<std::string, std::set<Attempt>> held_;         // by worker
-  std::map<std::string, std::vector<Attempt>> attempts_;  // by the name of the task
+  std::map<std::string, std::set<AttemptId>> held_;         // by worker
+  std::map<std::string, std::vector<AttemptId>> attempts_;  // by the name of the task
   std::string taker_;
   std::map<std::string, Sequence> last_;  // the last lease that each worker received
   uint64_t takes_ = 0;
@@ -498,18 +503,18 @@ TEST(task_state, attempts_of_another_pool_are_not_found) {
     ++context.index;
     return state.apply(command, context);
   };
-  const auto counts = [&] { return std::get<Usage>(state.query(Stats{}, context.at)).counts; };
+  const auto counts = [&] { return std::get<TaskStats>(state.query(Stats{}, context.at)).counts; };
   apply(Submit{.run = "r", .pool = "a", .tasks = {{.name = "t"}}});
   apply(Register{.worker = "w", .pool = "a"});
   apply(Register{.worker = "w", .pool = "b"});
   const Answer taken = apply(LeaseTasks{.worker = "w", .pool = "a", .number = 1});
-  const Attempt attempt = std::get<LeaseResult>(taken).tasks.at(0).attempt;
+  const AttemptId attempt = std::get<LeaseResult>(taken).tasks.at(0).attempt;
 
   apply(ReturnTasks{.pool = "b", .attempts = {attempt}});
   EXPECT_EQ(counts().running, 1u);
   const Answer reported =
       apply(Report{.pool = "b", .results = {{.attempt = attempt, .verdict = Verdict::kPassed}}});
-  EXPECT_EQ(std::get<ReportResult>(reported).dispositions.at(0), Disposition::kUnknown);
+  EXPECT_EQ(std::get<ReportResult>(reported).dispositions.at(0), ResultDisposition::kUnknown);
   EXPECT_EQ(counts().running, 1u);
   apply(Leave{.worker = "w", .pool = "a"});
   apply(LeaseTasks{.worker = "w", .pool = "b", .number = 1, .held = {attempt}});

@@ -18,7 +18,8 @@ constexpr int kForgetAmong = 16;
 // does not change the test's expected duration, unless this is its first run.
 void SuiteHistory::remember(const std::string& key, const Outcome& outcome, Stamp at) {
   const auto before = table_.find(key);
-  TestRecord test = before.has_value() ? parsed<TestRecord>(*before) : TestRecord();
+  TestHistoryRecord test =
+      before.has_value() ? parsed<TestHistoryRecord>(*before) : TestHistoryRecord();
   if (test.runs == 0) {
     test.expected = outcome.duration;
   } else if (!outcome.has_failed) {
@@ -38,7 +39,7 @@ void SuiteHistory::remember(const std::string& key, const Outcome& outcome, Stam
   } else if (outcome.is_flaky) {
     last = "f";
   }
-  last.append(test.last.substr(0, TestRecord::kResultsMax - 1));
+  last.append(test.last.substr(0, TestHistoryRecord::kResultsMax - 1));
   test.last = last;
   test.at = at;
   const std::string bytes = encoded(test);
@@ -57,13 +58,13 @@ void SuiteHistory::forget_a_test() {
   }
   std::string oldest;
   Stamp oldest_at = Stamp::never();
-  const std::string first(1, static_cast<char>(Kind::kTest));
+  const std::string first(1, static_cast<char>(RecordKind::kTest));
   Table::Cursor at = table_.at_or_after(std::max(hand_, first));
   for (int scanned = 0; scanned < kForgetAmong; ++scanned, at.next()) {
     if (!at.valid()) {
       at = table_.at_or_after(first);  // wrap around; test records are the last in the table
     }
-    if (const Stamp stamp = parsed<TestRecord>(at.record()).at; stamp < oldest_at) {
+    if (const Stamp stamp = parsed<TestHistoryRecord>(at.record()).at; stamp < oldest_at) {
       oldest_at = stamp;
       oldest = at.key();
     }
@@ -79,7 +80,7 @@ void SuiteHistory::clear() {
 }
 
 bool SuiteHistory::restore(std::string_view record) {
-  TestRecord test;
+  TestHistoryRecord test;
   ++tests_;
   return read_value(record, test);
 }
@@ -89,7 +90,7 @@ Duration SuiteHistory::expected(std::string_view key) const {
   if (!test.has_value()) {
     return Duration();
   }
-  return parsed<TestRecord>(*test).expected;
+  return parsed<TestHistoryRecord>(*test).expected;
 }
 
 HistoryPage SuiteHistory::page(const History& query) const {
@@ -107,7 +108,7 @@ HistoryPage SuiteHistory::page(const History& query) const {
       break;
     }
     page.next = name;
-    const TestRecord test = parsed<TestRecord>(at.record());
+    const TestHistoryRecord test = parsed<TestHistoryRecord>(at.record());
     if (!query.flaky || test.last.find('f') != std::string_view::npos) {
       page.tests.push_back({name, test.expected, test.runs, test.failures, test.flakes, test.last});
     }

@@ -41,8 +41,8 @@ class SuiteHistory {
   [[nodiscard]] HistoryPage page(const History& query) const;
   [[nodiscard]] size_t size() const { return tests_; }
   // When the history is full, a scan picks a test to evict. Returns the table key at which the next
-  // scan starts, like the hand in the CLOCK algorithm. The key is replicated in the Totals record,
-  // so that all replicas evict the same test.
+  // scan starts, like the hand in the CLOCK algorithm. The key is replicated in the GroupCounters
+  // record, so that all replicas evict the same test.
   [[nodiscard]] const std::string& hand() const { return hand_; }
 
  private:

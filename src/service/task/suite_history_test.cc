@@ -19,7 +19,7 @@ class TaskSuites : public ::testing::Test {
     query.suite = "s";
     const HistoryPage page = suites.page(query);
     std::string text;
-    for (const HistoryView& test : page.tests) {
+    for (const TestHistoryView& test : page.tests) {
       text += std::string(test.name) + ":" + std::string(test.last) + " ";
     }
     return text + std::string(page.next);
@@ -44,7 +44,7 @@ TEST_F(TaskSuites, a_failure_does_not_change_a_known_duration) {
 TEST_F(TaskSuites, only_the_last_results_are_kept) {
   ran("a", {.is_flaky = true});
   EXPECT_EQ(names({.flaky = true}), "a:f ");
-  for (size_t count = 0; count < TestRecord::kResultsMax; ++count) {
+  for (size_t count = 0; count < TestHistoryRecord::kResultsMax; ++count) {
     ran("a");
   }
   EXPECT_EQ(names({.flaky = true}), "");

@@ -34,7 +34,7 @@ Duration pause_after(uint64_t failures, Duration first) {
 }
 
 // Returns the counter of the tasks that ended with this verdict.
-uint64_t& place_of(Counts& counts, Verdict verdict) {
+uint64_t& place_of(TaskCounts& counts, Verdict verdict) {
   switch (verdict) {
     case Verdict::kSkipped: return counts.skipped;
     case Verdict::kFailed:
@@ -272,9 +272,10 @@ void TaskLifecycle::lease(Run& run, TaskNumber number, const Worker& worker, Seq
 }
 
 // Ends the newest attempt of a task. The task is then retried, or ends with this verdict.
-Disposition TaskLifecycle::record_result(Run& run, const Task& task, const AttemptRecord& result,
-                                         const ApplyContext& context, bool is_final) {
-  const Settings& settings = run.record->settings;
+ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
+                                               const AttemptRecord& result,
+                                               const ApplyContext& context, bool is_final) {
+  const RunSettings& settings = run.record->settings;
   const bool is_lost = result.verdict == Verdict::kLost;
   const bool has_failed = is_failure(result.verdict);
   run.charge(task.spec, result.duration, time_of(task.spec));
@@ -284,12 +285,10 @@ Disposition TaskLifecycle::record_result(Run& run, const Task& task, const Attem
   next.until = {};
   if (is_lost) {
     ++next.losses;
+    ++run.record->counts.attempts_lost;
   }
   if (has_failed) {
     ++next.failures;
-  }
-  if (is_lost) {
-    ++run.record->counts.attempts_lost;
   }
   // touch_totals() marks the record of totals as dirty. That is needed even if no worker was lost,
   // because suites_.remember() below may change another field of that record: the position at which
@@ -315,7 +314,7 @@ Disposition TaskLifecycle::record_result(Run& run, const Task& task, const Attem
     if (next.last.stopping) {
       begin_stopping(run, number);
     }
-    return Disposition::kRepeated;
+    return ResultDisposition::kRepeated;
   }
   next.state = TaskState::kEnded;
   next.flaky = is_success(result.verdict) && next.failures > 0;
@@ -340,7 +339,7 @@ Disposition TaskLifecycle::record_result(Run& run, const Task& task, const Attem
   if (settings.failures_max != 0 && failed >= settings.failures_max) {
     run.stop(RunOutcome::kFailed);
   }
-  return Disposition::kCounted;
+  return ResultDisposition::kCounted;
 }
 
 void TaskLifecycle::lose(Run& run, TaskNumber number, const ApplyContext& context) {
@@ -393,7 +392,7 @@ uint64_t TaskLifecycle::end_unrun(Run& run, TaskNumber number, Verdict verdict,
 
 // Undoes the lease of a task that the worker hands back without having started it. If the task had
 // an earlier attempt, that attempt becomes its newest one again.
-bool TaskLifecycle::give_back(const Attempt& attempt, const ApplyContext& context) {
+bool TaskLifecycle::give_back(const AttemptId& attempt, const ApplyContext& context) {
   Run* const run = scheduler_.find_run(attempt.run);
   if (run == nullptr || !run->running.contains(attempt.task)) {
     return false;
@@ -426,7 +425,7 @@ bool TaskLifecycle::give_back(const Attempt& attempt, const ApplyContext& contex
   return true;
 }
 
-bool TaskLifecycle::resume(Run& run, const Attempt& attempt, const Worker& worker,
+bool TaskLifecycle::resume(Run& run, const AttemptId& attempt, const Worker& worker,
                            const ApplyContext& context) {
   if (!has_task(run, attempt.task)) {
     return false;
@@ -454,14 +453,15 @@ bool TaskLifecycle::resume(Run& run, const Attempt& attempt, const Worker& worke
 // Handles a result from a worker. If the worker had been declared lost, its result still counts,
 // provided that no new attempt of the task has begun. Any other late result is stored, but marked
 // as superseded.
-Disposition TaskLifecycle::report(Run& run, const TaskResult& result, const ApplyContext& context) {
-  const Attempt& attempt = result.attempt;
+ResultDisposition TaskLifecycle::report(Run& run, const TaskResult& result,
+                                        const ApplyContext& context) {
+  const AttemptId& attempt = result.attempt;
   const Task task = scheduler_.task_of(run, attempt.task);
   const bool is_newest = task.task_status.last.token == attempt.token;
   const std::string key = try_key(attempt);
   const auto older = table_.find(key);
   if (!is_newest && !older.has_value()) {
-    return Disposition::kUnknown;
+    return ResultDisposition::kUnknown;
   }
   AttemptRecord now = older.has_value() ? parsed<AttemptRecord>(*older) : task.task_status.last;
   const bool is_open = now.verdict == Verdict::kNone || now.verdict == Verdict::kLost;
@@ -470,10 +470,10 @@ Disposition TaskLifecycle::report(Run& run, const TaskResult& result, const Appl
   const bool is_loss = result.verdict == Verdict::kLost;
   if ((!is_open && now.verdict != Verdict::kCancelled) ||
       (is_loss && now.verdict == Verdict::kLost)) {
-    return Disposition::kKnown;
+    return ResultDisposition::kKnown;
   }
   if (is_loss && !counts) {
-    return Disposition::kSuperseded;  // a late report of "lost" has nothing worth storing
+    return ResultDisposition::kSuperseded;  // a late report of "lost" has nothing worth storing
   }
   now.verdict = result.verdict;
   now.duration = result.duration;
@@ -497,7 +497,7 @@ Disposition TaskLifecycle::report(Run& run, const TaskResult& result, const Appl
   ++scheduler_.touch_totals().superseded;
   scheduler_.touch(run);
   table_.put(key, encoded(now));
-  return Disposition::kSuperseded;
+  return ResultDisposition::kSuperseded;
 }
 
 // Returns `text`, or "" if storing it would exceed the size limit of the state machine's table.
@@ -515,7 +515,7 @@ void TaskLifecycle::begin_stopping(Run& run, TaskNumber number) {
 // An attempt that was cancelled or timed out is marked `stopping` while its process may still be
 // running. This function clears that flag. The newest attempt of a task is stored in the task's
 // state (TaskStatus), while an older attempt has a record of its own.
-bool TaskLifecycle::end_stopping(Run& run, const Attempt& attempt) {
+bool TaskLifecycle::end_stopping(Run& run, const AttemptId& attempt) {
   if (run.stopping.erase({attempt.task, attempt.token}) == 0) {
     return false;
   }
@@ -542,7 +542,7 @@ bool TaskLifecycle::end_stopping(Run& run, const Attempt& attempt) {
 
 // In a snapshot, a task's definition comes before its state (TaskStatus). So the task is first
 // indexed as new, and indexed again when its state record arrives.
-bool TaskLifecycle::restore(const KeyParts& parts, std::string_view record) {
+bool TaskLifecycle::restore(const ParsedTableKey& parts, std::string_view record) {
   Run* const run = scheduler_.find_run(parts.run);
   if (run == nullptr || parts.task.value() > run->record->tasks) {
     return false;

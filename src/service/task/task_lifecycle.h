@@ -39,14 +39,15 @@ class TaskLifecycle {
   void lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
              const ApplyContext& context);
   // REQUIRES: the run has the task.
-  [[nodiscard]] Disposition report(Run& run, const TaskResult& result, const ApplyContext& context);
+  [[nodiscard]] ResultDisposition report(Run& run, const TaskResult& result,
+                                         const ApplyContext& context);
   // Puts the task back as if it had not been leased. Returns false if the attempt is not running.
-  [[nodiscard]] bool give_back(const Attempt& attempt, const ApplyContext& context);
+  [[nodiscard]] bool give_back(const AttemptId& attempt, const ApplyContext& context);
   // Ends the attempt of a running task whose worker is lost.
   void lose(Run& run, TaskNumber number, const ApplyContext& context);
   // Resumes an attempt whose worker was considered lost but has come back. Returns false if that is
   // no longer possible, for example because another attempt has begun.
-  [[nodiscard]] bool resume(Run& run, const Attempt& attempt, const Worker& worker,
+  [[nodiscard]] bool resume(Run& run, const AttemptId& attempt, const Worker& worker,
                             const ApplyContext& context);
   // Ends a task without a result, for example because it was cancelled. Returns the cost of doing
   // so, which grows with the number of dependencies. The caller must charge this cost to the
@@ -55,12 +56,12 @@ class TaskLifecycle {
                                    const ApplyContext& context);
   // A cancelled or timed-out attempt keeps its resources and locks until its process has exited.
   // Releases them. Returns false if the attempt is not in that state (Run::stopping).
-  [[nodiscard]] bool end_stopping(Run& run, const Attempt& attempt);
+  [[nodiscard]] bool end_stopping(Run& run, const AttemptId& attempt);
   // Called when a task's timer fires. A task in backoff becomes ready to run again. For a running
   // task, the current attempt is recorded as timed out.
   void run_due(Run& run, TaskNumber number, const ApplyContext& context);
   // Restores a kTask record from a snapshot. Returns false if it is malformed.
-  [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
+  [[nodiscard]] bool restore(const ParsedTableKey& parts, std::string_view record);
 
  private:
   // The next four methods update only the in-memory indexes. They do not change the table, so views
@@ -75,8 +76,8 @@ class TaskLifecycle {
   // attempt keeps its resources and locks until end_stopping().
   void begin_stopping(Run& run, TaskNumber number);
   // If `is_final` is set, a failure is not retried.
-  Disposition record_result(Run& run, const Task& task, const AttemptRecord& result,
-                            const ApplyContext& context, bool is_final = false);
+  ResultDisposition record_result(Run& run, const Task& task, const AttemptRecord& result,
+                                  const ApplyContext& context, bool is_final = false);
   void keep_last_try(const Run& run, TaskNumber number, const TaskStatus& task_status);
   [[nodiscard]] std::string_view fitting(std::string_view text) const;
   [[nodiscard]] bool restore_stopping(Run& run, TaskNumber number, const AttemptRecord& attempt);

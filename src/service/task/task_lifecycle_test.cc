@@ -11,25 +11,25 @@ namespace {
 using TaskLifecycleTest = TaskParts;
 
 TEST_F(TaskLifecycleTest, a_second_result_for_the_same_task_attempt_is_ignored) {
-  const Attempt attempt = lease(run, add(run), worker);
+  const AttemptId attempt = lease(run, add(run), worker);
   EXPECT_EQ(worker.cpu_free(), 1u);
   EXPECT_EQ(report({run.number, attempt.task, attempt.token.next()}, Verdict::kPassed),
-            Disposition::kUnknown);
-  EXPECT_EQ(report(attempt, Verdict::kPassed), Disposition::kCounted);
-  EXPECT_EQ(report(attempt, Verdict::kFailed), Disposition::kKnown);
+            ResultDisposition::kUnknown);
+  EXPECT_EQ(report(attempt, Verdict::kPassed), ResultDisposition::kCounted);
+  EXPECT_EQ(report(attempt, Verdict::kFailed), ResultDisposition::kKnown);
   EXPECT_EQ(run.record->counts.passed, 1u);
   EXPECT_EQ(worker.cpu_free(), 2u);
   EXPECT_TRUE(run.pool->shapes.empty());
 }
 
 TEST_F(TaskLifecycleTest, a_late_result_counts_only_until_another_attempt_begins) {
-  const Attempt early = lease(run, add(run), worker);
-  const Attempt late = lease(run, add(run), worker);
+  const AttemptId early = lease(run, add(run), worker);
+  const AttemptId late = lease(run, add(run), worker);
   tasks.lose(run, early.task, next());
   tasks.lose(run, late.task, next());
   lease(run, late.task, make_worker("v", 1));
-  EXPECT_EQ(report(early, Verdict::kPassed), Disposition::kCounted);
-  EXPECT_EQ(report(late, Verdict::kPassed), Disposition::kSuperseded);
+  EXPECT_EQ(report(early, Verdict::kPassed), ResultDisposition::kCounted);
+  EXPECT_EQ(report(late, Verdict::kPassed), ResultDisposition::kSuperseded);
   EXPECT_EQ(state_of(late.task), TaskState::kRunning);
   EXPECT_FALSE(tasks.resume(run, late, worker, next()));
 }
@@ -38,12 +38,12 @@ TEST_F(TaskLifecycleTest, the_pause_before_a_retry_doubles) {
   run.record->settings.backoff = Duration::seconds(1);
   const TaskNumber task = add(run, {.retries = 3});
   for (const int64_t seconds : {1, 2, 4}) {
-    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
+    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
     EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
     tasks.run_due(run, task, next());
     EXPECT_EQ(state_of(task), TaskState::kWaiting);
   }
-  EXPECT_EQ(report(lease(run, task, worker), Verdict::kPassed), Disposition::kCounted);
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kPassed), ResultDisposition::kCounted);
   EXPECT_EQ(run.record->counts.flaky, 1u);
 }
 
@@ -51,7 +51,7 @@ TEST_F(TaskLifecycleTest, the_pause_before_a_retry_grows_to_an_hour_at_most) {
   run.record->settings.backoff = Duration::seconds(2'000);
   const TaskNumber task = add(run, {.retries = 3});
   for (const int64_t seconds : {2'000, 3'600, 3'600}) {
-    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
+    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
     EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
     tasks.run_due(run, task, next());
   }
@@ -59,10 +59,10 @@ TEST_F(TaskLifecycleTest, the_pause_before_a_retry_grows_to_an_hour_at_most) {
 
 TEST_F(TaskLifecycleTest, a_task_that_a_worker_gives_back_does_not_use_up_an_attempt) {
   const TaskNumber task = add(run, {.retries = 1});
-  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
   const size_t records = table.size();
   const Sequence token = scheduler.task_status_of(run.number, task).last.token;
-  const Attempt again = lease(run, task, worker);
+  const AttemptId again = lease(run, task, worker);
   EXPECT_FALSE(tasks.give_back({run.number, task, token}, next()));
   EXPECT_TRUE(tasks.give_back(again, next()));
   EXPECT_EQ(scheduler.task_status_of(run.number, task).last.token, token);
@@ -75,14 +75,14 @@ TEST_F(TaskLifecycleTest, a_failure_skips_only_the_dependents_that_require_succe
   add(run, {.after = {first}});
   const TaskNumber needy = add(run, {.after_success = {first}});
   EXPECT_EQ(run.record->counts.blocked, 2u);
-  EXPECT_EQ(report(lease(run, first, worker), Verdict::kFailed), Disposition::kCounted);
+  EXPECT_EQ(report(lease(run, first, worker), Verdict::kFailed), ResultDisposition::kCounted);
   EXPECT_EQ(run.waiting, 1u);
   EXPECT_EQ(run.next_to_end(), needy);
 }
 
 TEST_F(TaskLifecycleTest, an_attempt_that_timed_out_keeps_its_lock_until_its_process_is_gone) {
   const TaskNumber task = add(run, {.locks = {"db"}, .time_limit = Duration::seconds(1)});
-  const Attempt attempt = lease(run, task, worker);
+  const AttemptId attempt = lease(run, task, worker);
   tasks.run_due(run, task, next());
   EXPECT_EQ(state_of(task), TaskState::kEnded);
   EXPECT_TRUE(run.pool->locks.contains("db"));
@@ -94,8 +94,10 @@ TEST_F(TaskLifecycleTest, an_attempt_that_timed_out_keeps_its_lock_until_its_pro
 }
 
 TEST_F(TaskLifecycleTest, an_attempt_of_an_unknown_worker_is_not_restored) {
-  const KeyParts parts = {
-      .kind = Kind::kTask, .run = run.number, .task = add(run), .part = TaskRecordKind::kStatus};
+  const ParsedTableKey parts = {.kind = RecordKind::kTask,
+                                .run = run.number,
+                                .task = add(run),
+                                .part = TaskRecordKind::kStatus};
   EXPECT_FALSE(tasks.restore(
       parts, encoded(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "v"}})));
   EXPECT_FALSE(tasks.restore(parts, encoded(TaskStatus{.state = TaskState::kBlocked})));

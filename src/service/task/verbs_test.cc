@@ -21,7 +21,7 @@ namespace {
 
 constexpr Duration kSecond = Duration::seconds(1);
 const Stamp kAt = Stamp::from_micros(99);
-const Attempt kLeased = {RunNumber(3), TaskNumber(17), Sequence(300)};
+const AttemptId kLeased = {RunNumber(3), TaskNumber(17), Sequence(300)};
 
 Submit::Task full_task() {
   return {.name = "t",
@@ -83,7 +83,7 @@ std::vector<GoldenEncoding<Query>> queries() {
 }
 
 std::vector<Answer> answers() {
-  const Counts counts{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13};
+  const TaskCounts counts{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13};
   const RunView run{
       "r",     "p", RunNumber(3), RunState::kEnded, RunOutcome::kFailed,  "why", 4, 5, 6, counts,
       kSecond, kAt, kAt,          {"w: no"},        {{{"busy"}, true, 2}}};
@@ -110,8 +110,8 @@ std::vector<Answer> answers() {
       DropResult{},
       RegisterResult{Sequence(7)},
       LeaseResult{{{kLeased, "t", "x", 1, kSecond}}, {{RunNumber(3), "r", "s"}}, Sequence(4)},
-      ReturnResult{1},
-      ReportResult{{Disposition::kCounted, Disposition::kSuperseded}},
+      ReturnTasksResult{1},
+      ReportResult{{ResultDisposition::kCounted, ResultDisposition::kSuperseded}},
       DrainResult{1},
       LeaveResult{1},
       RunDueResult{2},
@@ -129,7 +129,7 @@ std::vector<Answer> answers() {
                 {{TaskNumber(1), Verdict::kPassed, Sequence(3), Sequence(4), 1, 2}},
                 true},
       HistoryPage{{{"t", kSecond, 1, 2, 3, "pFf"}}, true, "t"},
-      Usage{1, 2, 3, counts},
+      TaskStats{1, 2, 3, counts},
       RerunResult{"r"}};
 }
 
@@ -137,18 +137,18 @@ TEST(task_verbs, the_encoding_of_commands_is_stable) { expect_golden(commands())
 TEST(task_verbs, the_encoding_of_queries_is_stable) { expect_golden(queries()); }
 
 TEST(task_verbs, records_of_all_releases_are_read) {
-  expect_record<Totals>({"010203040166"});
+  expect_record<GroupCounters>({"010203040166"});
   expect_record<WorkerRecord>(
       {"01020301016606010169016a0a0b00000000000000010d010f10111200000000000000"});
   expect_record<RunRecord>(
       {"0162016303040506070809016b0b0204016f01101112131415161718191a1b1c1d1e1f20210000"
        "000000000022000000000000002300000000000000"});
-  expect_record<UnfitRecord>({"010163"});
+  expect_record<UnfitWorkerRecord>({"010163"});
   expect_record<Submit::Task>({"01620163016404050101680801016b01016d01010f0111121301150177"});
   expect_record<TaskStatus>(
       {"040103040506070000000000000008016a0a010c000000000000000a010f1001720173130175"});
   expect_record<AttemptRecord>({"010163030105000000000000000a010809016b016c0c016e"});
-  expect_record<TestRecord>({"0102030401660600000000000000"});
+  expect_record<TestHistoryRecord>({"0102030401660600000000000000"});
 }
 
 TEST(task_verbs, every_field_is_encoded) {
@@ -169,11 +169,11 @@ TEST(task_verbs, the_number_of_tasks_per_submit_is_limited) {
 
 TEST(task_verbs, an_attempt_id_is_written_as_a_single_word) {
   EXPECT_EQ(text_of(kLeased), "3-17-300");
-  EXPECT_EQ(*Attempt::parse("3-17-300"), kLeased);
+  EXPECT_EQ(*AttemptId::parse("3-17-300"), kLeased);
   for (const std::string_view wrong :
        {"", "3", "3-17", "3-17-", "3-17-0", "3-17-300-", "3-17-300x", "3--300", "-3-17-300",
         "3-4294967296-300", "99999999999999999999-1-1"}) {
-    EXPECT_FALSE(Attempt::parse(wrong).ok()) << wrong;
+    EXPECT_FALSE(AttemptId::parse(wrong).ok()) << wrong;
   }
 }
 
@@ -271,7 +271,7 @@ TEST(task_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
   const std::string output(limits::kTaskOutputBytesMax, 'o');
   const std::string message(limits::kTaskMessageBytesMax, 'm');
   const std::vector<std::string_view> names(limits::kTaskNeedsMax, name);
-  const std::vector<Slots> slots(limits::kTaskNeedsMax, {name, 1});
+  const std::vector<ResourceAmount> slots(limits::kTaskNeedsMax, {name, 1});
   State state;
   uint64_t index = 0;
   const auto run = [&](const Command& command) {
@@ -298,7 +298,7 @@ TEST(task_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
                          .address = std::string_view(name).substr(0, limits::kAddressBytesMax)}),
             Code::kOk);
   EXPECT_EQ(run(LeaseTasks{.worker = name, .pool = name}), Code::kOk);
-  const Attempt attempt{RunNumber(1), TaskNumber(1), Sequence(index)};
+  const AttemptId attempt{RunNumber(1), TaskNumber(1), Sequence(index)};
   EXPECT_EQ(run(Report{.pool = name,
                        .results = {{.attempt = attempt,
                                     .verdict = Verdict::kFailed,
@@ -307,7 +307,7 @@ TEST(task_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
                                     .value = payload}}}),
             Code::kOk);
   EXPECT_EQ(run(LeaseTasks{.worker = name, .pool = name}), Code::kOk);
-  const Attempt second{RunNumber(1), TaskNumber(1), Sequence(index)};
+  const AttemptId second{RunNumber(1), TaskNumber(1), Sequence(index)};
   EXPECT_EQ(run(ReturnTasks{.pool = name, .attempts = {second}, .unfit = true, .reason = name}),
             Code::kOk);
   EXPECT_EQ(run(Cancel{.run = name, .pool = name, .reason = name}), Code::kOk);

@@ -118,7 +118,7 @@ class Fleet {
       return;
     }
     last_[worker] = taken->last;
-    for (const Lease& lease : taken->tasks) {
+    for (const LeasedTask& lease : taken->tasks) {
       const Process process = {std::string(lease.name.substr(0, 1)),
                                static_cast<uint64_t>(lease.name[1] - '0')};
       ASSERT_TRUE(processes_[worker].emplace(lease.attempt, process).second);
@@ -127,7 +127,7 @@ class Fleet {
 
   void report(const std::string& worker) {
     if (!processes_[worker].empty()) {
-      const Attempt attempt = processes_[worker].begin()->first;
+      const AttemptId attempt = processes_[worker].begin()->first;
       const Verdict verdict = prng_.bernoulli(1, 4) ? Verdict::kFailed : Verdict::kPassed;
       processes_[worker].erase(attempt);
       (void)apply(Report{.results = {{.attempt = attempt, .verdict = verdict}}});
@@ -141,7 +141,7 @@ class Fleet {
     }
     const Answer answer = state_.query(heartbeat, now_);
     if (const HeartbeatResult* const heartbeat_result = std::get_if<HeartbeatResult>(&answer)) {
-      for (const Attempt& attempt : std::vector<Attempt>(heartbeat_result->stop)) {
+      for (const AttemptId& attempt : std::vector<AttemptId>(heartbeat_result->stop)) {
         ++stopped_;
         processes_[worker].erase(attempt);
         (void)apply(Report{.results = {{.attempt = attempt, .verdict = Verdict::kLost}}});
@@ -173,7 +173,7 @@ class Fleet {
 
   Prng prng_;
   State state_;
-  std::map<std::string, std::map<Attempt, Process>> processes_;
+  std::map<std::string, std::map<AttemptId, Process>> processes_;
   std::map<std::string, Sequence> last_;
   uint64_t takes_ = 0;
   uint64_t pushed_ = 0;

@@ -59,7 +59,7 @@ struct Register {
                                  .rights = kToWork,
                                  .http = "PUT /v1/workers/{worker...}",
                                  .reply = "instance",
-                                 .said = "instance {instance}"};
+                                 .cli_text = "instance {instance}"};
   static constexpr Rule kCpu = {.min = 1,
                                 .max = 100'000,
                                 .text = "Number of processors available for tasks (default: 1).",
@@ -86,7 +86,7 @@ struct Register {
   std::string_view pool = kDefaultPool;
   uint64_t cpu = 1;
   uint64_t memory = 0;
-  std::vector<Slots> slots = {};
+  std::vector<ResourceAmount> slots = {};
   std::vector<std::string_view> labels = {};
   Duration lease = Duration::seconds(10);
   std::string_view address = {};
@@ -142,7 +142,7 @@ struct LeaseTasks {
   Sequence instance = {};
   uint64_t number = 0;
   uint64_t limit = 1;
-  std::vector<Attempt> held = {};
+  std::vector<AttemptId> held = {};
   bool push = false;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
@@ -167,7 +167,7 @@ struct LeaseTasks {
 // Hands back leased tasks (attempts) that the worker has not started, for example because it is
 // full or shutting down.
 struct ReturnTasks {
-  using Answer = ReturnResult;
+  using Answer = ReturnTasksResult;
   static constexpr Verb kVerb = {
       .name = "return",
       .text =
@@ -176,7 +176,7 @@ struct ReturnTasks {
       .rights = kToWork,
       .http = "POST /v1/attempts/return",
       .reply = "count",
-      .said = "returned {count}"};
+      .cli_text = "returned {count}"};
   static constexpr Rule kAttempts = {.min = 1,
                                      .max = limits::kTaskHeldMax,
                                      .text = "Ids of the attempts, from the response to `take`.",
@@ -193,7 +193,7 @@ struct ReturnTasks {
       .example = R"("there is no /src")"};
 
   std::string_view pool = kDefaultPool;
-  std::vector<Attempt> attempts = {};
+  std::vector<AttemptId> attempts = {};
   bool unfit = false;
   std::string_view reason = {};
   static constexpr void fields(auto& self, auto& io) {
@@ -207,7 +207,7 @@ struct ReturnTasks {
 
 inline ReturnTasks LeaseTasks::undo(const LeaseResult& answer) const {
   ReturnTasks back{.pool = pool};
-  for (const Lease& lease : answer.tasks) {
+  for (const LeasedTask& lease : answer.tasks) {
     back.attempts.push_back(lease.attempt);
   }
   return back;
@@ -226,7 +226,7 @@ struct Report {
       .rights = kToWork,
       .http = "POST /v1/attempts/report",
       .reply = "fates",
-      .said = "counted {counted}"};
+      .cli_text = "counted {counted}"};
   static constexpr Rule kResults = {.min = 1, .max = limits::kTaskHeldMax, .text = "The results."};
 
   std::string_view pool = kDefaultPool;
@@ -256,7 +256,7 @@ struct Drain {
       .rights = kToWork,
       .http = "POST /v1/workers/{worker...}/drain",
       .reply = "running",
-      .said = "{running} tasks still run there"};
+      .cli_text = "{running} tasks still run there"};
   static constexpr Rule kUndo = {.text = "Let the worker receive tasks again (default: false).",
                                  .example = "false"};
 
@@ -279,7 +279,7 @@ struct Leave {
                                  .rights = kToWork,
                                  .http = "DELETE /v1/workers/{worker...}",
                                  .reply = "ok",
-                                 .said = "removed"};
+                                 .cli_text = "removed"};
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
@@ -323,7 +323,7 @@ struct Heartbeat {
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   Sequence instance = {};
-  std::vector<Attempt> held = {};
+  std::vector<AttemptId> held = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);

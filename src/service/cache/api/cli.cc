@@ -23,24 +23,24 @@ namespace json = boost::json;
 
 namespace {
 
-std::string printed(Session& session, std::string_view value) {
+std::string printed(CommandContext& session, std::string_view value) {
   return std::string(value) + (session.io().out_is_terminal ? "\n" : "");
 }
 
-ExitCode get(Session& session) {
+ExitCode get(CommandContext& session) {
   const std::vector<std::string>& words = session.arguments().words;
   return show(session, client::ask(session, cache::Get{words[0], words[1]}),
               [&session](const cache::Entry& entry) { return printed(session, entry.value); });
 }
 
-ExitCode get_many(Session& session) {
+ExitCode get_many(CommandContext& session) {
   const std::vector<std::string>& words = session.arguments().words;
   const cache::GetMany verb{words[0], {words.begin() + 1, words.end()}};
   const auto safe = [&session](std::string_view bytes) {
     return session.io().out_is_terminal ? shown(bytes) : std::string(bytes);
   };
   return show(session, client::ask(session, verb),
-              [&safe](const cache::Entries::ClientForm& found) {
+              [&safe](const cache::EntryList::ClientForm& found) {
                 std::string lines;
                 for (const cache::Entry& entry : found.entries) {
                   lines += safe(entry.key) + "\t" + safe(entry.value) + "\n";
@@ -49,7 +49,7 @@ ExitCode get_many(Session& session) {
               });
 }
 
-ExitCode load(Session& session) {
+ExitCode load(CommandContext& session) {
   const std::vector<std::string>& words = session.arguments().words;
   // The timeout of one request, after which the loop below retries. A request can take this long
   // because it blocks while another client is loading the same value.
@@ -74,7 +74,7 @@ ExitCode load(Session& session) {
 
 // Fills in the request from the arguments REGION KEY [VALUE|-], and sends it.
 template <class V>
-ExitCode write_value(Session& session, V verb) {
+ExitCode write_value(CommandContext& session, V verb) {
   const Result<std::string> value = read_value(session, 2);
   if (!value.ok()) {
     return session.fail_input(value.status());
@@ -92,13 +92,13 @@ ExitCode write_value(Session& session, V verb) {
   return exit;
 }
 
-Result<uint64_t> number_in(const Session& session, std::string_view flag) {
+Result<uint64_t> number_in(const CommandContext& session, std::string_view flag) {
   return parse_whole(session.arguments().value(flag).value_or("0"), flag);
 }
 
-ExitCode put(Session& session) { return write_value(session, cache::Put()); }
+ExitCode put(CommandContext& session) { return write_value(session, cache::Put()); }
 
-ExitCode cas(Session& session) {
+ExitCode cas(CommandContext& session) {
   const Result<uint64_t> version = number_in(session, "--version");
   if (!version.ok()) {
     return session.fail_input(version.status());
@@ -106,15 +106,15 @@ ExitCode cas(Session& session) {
   return write_value(session, cache::Cas{.version = *version});
 }
 
-ExitCode store(Session& session) {
+ExitCode store(CommandContext& session) {
   const Result<uint64_t> number = number_in(session, "--load");
   if (!number.ok()) {
     return session.fail_input(number.status());
   }
-  return write_value(session, cache::CompleteLoad{.load = cache::LoadNumber(*number)});
+  return write_value(session, cache::CompleteLoad{.load = cache::LoadAttemptId(*number)});
 }
 
-ExitCode put_many(Session& session) {
+ExitCode put_many(CommandContext& session) {
   const std::vector<std::string>& words = session.arguments().words;
   if (words.size() % 2 == 0) {
     return session.usage_error("each key needs a value");
@@ -169,7 +169,7 @@ std::string describe(const cache::RegionInfo& region) {
   std::vector<std::vector<std::string>> rows = {{"NODE", "VALUES", "M", "E", "S", "I", "BYTES",
                                                  "HITS", "MISSES", "HIT RATE", "EVICTED",
                                                  "INVALIDATED", "MESSAGES"}};
-  for (const cache::Usage& node : region.nodes) {
+  for (const cache::RegionUsageStats& node : region.nodes) {
     std::vector<std::string>& row = rows.emplace_back();
     add_counts({node.node, node.entries, node.modified, node.exclusive, node.shared, node.invalid,
                 node.bytes, node.hits, node.misses},
@@ -180,7 +180,7 @@ std::string describe(const cache::RegionInfo& region) {
   return text + table(rows, 1);
 }
 
-ExitCode info(Session& session) {
+ExitCode info(CommandContext& session) {
   return show(session, ask(session, cache::Info{session.arguments().words[0]}), describe);
 }
 
@@ -188,8 +188,8 @@ ExitCode info(Session& session) {
 std::vector<std::string> summary_of(const std::string& name, const cache::RegionInfo& region) {
   std::vector<std::string> row = {name, word_for(region.backing),
                                   region.configured ? "own" : "default"};
-  cache::Usage all;
-  for (const cache::Usage& node : region.nodes) {
+  cache::RegionUsageStats all;
+  for (const cache::RegionUsageStats& node : region.nodes) {
     all.entries += node.entries;
     all.bytes += node.bytes;
     all.hits += node.hits;
@@ -202,7 +202,7 @@ std::vector<std::string> summary_of(const std::string& name, const cache::Region
 
 // Lists the cache regions. Every keyspace can be used as a region, so this lists all keyspaces
 // except the Redis databases.
-ExitCode list(Session& session) {
+ExitCode list(CommandContext& session) {
   std::vector<std::string> names;
   const Status status = each_keyspace(session, [&names](const json::object& keyspace) {
     if (!keyspace.contains("database")) {
@@ -232,17 +232,18 @@ ExitCode list(Session& session) {
   return ExitCode::kDone;
 }
 
-constexpr Flag kTtlFlag = {"--ttl", "DURATION",
-                           "TTL of the value (default: the TTL of the region)"};
-constexpr Flag kFileFlag = {"--file", "FILE", "read the value from a file; '-' is standard input"};
-constexpr Flag kPutFlags[] = {kTtlFlag, kFileFlag};
-constexpr Flag kCasFlags[] = {
+constexpr FlagSpec kTtlFlag = {"--ttl", "DURATION",
+                               "TTL of the value (default: the TTL of the region)"};
+constexpr FlagSpec kFileFlag = {"--file", "FILE",
+                                "read the value from a file; '-' is standard input"};
+constexpr FlagSpec kPutFlags[] = {kTtlFlag, kFileFlag};
+constexpr FlagSpec kCasFlags[] = {
     {"--version", "N", "the expected version; 0 means that the key must have no value"},
     kTtlFlag,
     kFileFlag};
-constexpr Flag kLoadFlags[] = {
+constexpr FlagSpec kLoadFlags[] = {
     {"--lease", "DURATION", "how long you have to store a value (default: 10s)"}};
-constexpr Flag kStoreFlags[] = {
+constexpr FlagSpec kStoreFlags[] = {
     {"--load", "N", "the load token that 'cache load' printed"}, kTtlFlag, kFileFlag};
 
 const Command kCommands[] = {
@@ -316,7 +317,7 @@ std::span<const Command> cache_commands() {
   return kAll;
 }
 
-ExitCode cache_main(const std::vector<std::string>& words, Io& io) {
+ExitCode cache_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_command("cache", kIntro, cache_commands(), words, io);
 }
 

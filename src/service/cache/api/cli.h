@@ -6,11 +6,11 @@
 #include <string>
 #include <vector>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
-[[nodiscard]] ExitCode cache_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode cache_main(const std::vector<std::string>& words, ConsoleIo& io);
 [[nodiscard]] std::span<const Command> cache_commands();
 
 }  // namespace quorate::cli

@@ -13,8 +13,8 @@ namespace quorate::service {
 ServiceInfo describe_cache() {
   ServiceInfo info = describe_verbs<cache::Verbs>();
   info.make = make_machine<coherence::State>;
-  info.live_in_memory = [](const coherence::CacheFront& memory) -> LiveView {
-    const coherence::NodeStats node = memory.stats();
+  info.live_in_memory = [](const coherence::CacheFront& memory) -> ConsoleSummary {
+    const coherence::NodeCacheStats node = memory.stats();
     coherence::RegionStats sum;
     for (const auto& [region, stats] : node.regions) {
       sum.entries += stats.entries;

@@ -130,8 +130,8 @@ Status put_old(RouteContext& context, const Request& request, const Responder& r
   RETURN_IF_ERROR(body);
   Request converted = request;
   converted.body = *body;
-  JsonSource source(converted, JsonSource::FieldLocation::kBody);
-  verb::FieldInput input(source);
+  JsonFieldSource source(converted, JsonFieldSource::FieldLocation::kBody);
+  verb::RequestFieldReader input(source);
   cache::PutMany::Item item;
   cache::PutMany::Item::fields(item, input);
   RETURN_IF_ERROR(source.finish());
@@ -141,16 +141,17 @@ Status put_old(RouteContext& context, const Request& request, const Responder& r
   return Status::success();
 }
 
-constexpr Parameter kRegionName = {"region", ParameterIn::kPath, "string", cache::kRegion.text};
-constexpr Parameter kKeyName = {"key", ParameterIn::kPath, "string",
-                                "Any bytes, percent-encoded; slashes need no encoding."};
-constexpr Parameter kTtlText = {"ttl", ParameterIn::kQuery, "string", cache::kTtl.text};
+constexpr ParameterDoc kRegionName = {"region", ParameterLocation::kPath, "string",
+                                      cache::kRegion.text};
+constexpr ParameterDoc kKeyName = {"key", ParameterLocation::kPath, "string",
+                                   "Any bytes, percent-encoded; slashes need no encoding."};
+constexpr ParameterDoc kTtlText = {"ttl", ParameterLocation::kQuery, "string", cache::kTtl.text};
 
-constexpr Parameter kGet[] = {kRegionName, kKeyName, kTimeoutParameter};
-constexpr Parameter kPut[] = {kRegionName, kKeyName, kTtlText, kKeyParameter, kTimeoutParameter};
-constexpr Parameter kDelete[] = {kRegionName, kKeyName, kKeyParameter, kTimeoutParameter};
-constexpr Parameter kOldGet[] = {kKeyName, kTimeoutParameter};
-constexpr Parameter kOldPut[] = {kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kGet[] = {kRegionName, kKeyName, kTimeoutParameter};
+constexpr ParameterDoc kPut[] = {kRegionName, kKeyName, kTtlText, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kDelete[] = {kRegionName, kKeyName, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kOldGet[] = {kKeyName, kTimeoutParameter};
+constexpr ParameterDoc kOldPut[] = {kKeyParameter, kTimeoutParameter};
 
 constexpr std::string_view kGroup = "Caches";
 constexpr std::string_view kStored = R"({"version":1})";

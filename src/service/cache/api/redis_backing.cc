@@ -61,17 +61,17 @@ Status status_of(const Status& status, const RedisReply& reply) {
   if (reply.is_error) {
     return {Code::kUnavailable, "the Redis server returned an error: " + reply.items.front()};
   }
-  std::string_view said;
+  std::string_view first_item;
   if (!reply.items.empty()) {
-    said = reply.items.front();
+    first_item = reply.items.front();
   }
-  if (said == "late") {
+  if (first_item == "late") {
     return {Code::kPreconditionFailed, "a later access to the key has superseded this write"};
   }
-  if (said == "long") {
+  if (first_item == "long") {
     return {Code::kTooLarge, "the value in the Redis server is longer than 8 MiB"};
   }
-  const bool is_known = said == "value" || said == "none" || said == "done";
+  const bool is_known = first_item == "value" || first_item == "none" || first_item == "done";
   if (!is_known) {
     return Status(Code::kUnavailable, "the Redis server sent an unexpected response");
   }

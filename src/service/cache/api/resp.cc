@@ -9,8 +9,8 @@
 #include <vector>
 
 #include "base/text.h"
-#include "resp/protocol/argument_source.h"
-#include "resp/protocol/reply_sink.h"
+#include "resp/protocol/argument_field_source.h"
+#include "resp/protocol/reply_field_sink.h"
 #include "resp/reply_target.h"
 #include "resp/verb_rows.h"
 #include "service/cache/caches.h"
@@ -44,7 +44,7 @@ AcceptResult get(Client& client, Arguments arguments) {
                              const Result<cache::Entry>& entry, const AnswerOrigin& origin) {
                            place.report_if_timed_out(entry, origin, RequestKind::kCache);
                            if (entry.ok()) {
-                             place.finish([&](Reply& reply) {
+                             place.finish([&](ReplyWriter& reply) {
                                if (wants_version) {
                                  reply.array(2);
                                }
@@ -54,7 +54,7 @@ AcceptResult get(Client& client, Arguments arguments) {
                                }
                              });
                            } else if (entry.status().reason() == Reason::kNoSuchKey) {
-                             place.finish([](Reply& reply) { reply.null(); });
+                             place.finish([](ReplyWriter& reply) { reply.null(); });
                            } else {
                              place.fail(entry.status());
                            }
@@ -71,12 +71,12 @@ AcceptResult get_many(Client& client, Arguments arguments) {
   cache::GetMany verb{arguments[1], {arguments.begin() + 2, arguments.end()}};
   caches_of(client).call(verb, reading(client),
                          [place = place_of(client, *ticket), count = verb.keys.size()](
-                             const Result<cache::Entries>& entries, const AnswerOrigin& origin) {
+                             const Result<cache::EntryList>& entries, const AnswerOrigin& origin) {
                            place.report_if_timed_out(entries, origin, RequestKind::kCache);
                            if (!entries.ok()) {
                              return place.fail(entries.status());
                            }
-                           place.finish([&](Reply& reply) {
+                           place.finish([&](ReplyWriter& reply) {
                              reply.array(count);
                              for (const cache::Entry& entry : entries->entries) {
                                if (entry.version == 0) {
@@ -100,9 +100,10 @@ AcceptResult write(Client& client, const V& verb, const std::vector<std::string_
                          [place = place_of(client, *ticket)](
                              const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
                            place.report_if_timed_out(answer, origin, RequestKind::kCache);
-                           place.finish([&](Reply& reply) {
+                           place.finish([&](ReplyWriter& reply) {
                              if (answer.ok()) {
-                               ReplySink::write(verb::Printable(*answer), V::kVerb.reply, reply);
+                               ReplyFieldSink::write(verb::AnyAnswerRef(*answer), V::kVerb.reply,
+                                                     reply);
                              } else {
                                write_failure(answer.status(), reply);
                              }

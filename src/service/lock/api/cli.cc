@@ -23,14 +23,15 @@
 namespace quorate::cli {
 namespace {
 
-constexpr Flag kDomain = {"--domain", "N",
-                          "the lock domain, a numbered namespace for locks (default: 0)"};
-constexpr Flag kShared = {"--shared", "", "take the lock in shared mode"};
-constexpr Flag kPermits = {"--permits", "N/LIMIT", "take N of the LIMIT permits of a semaphore"};
-constexpr Flag kOwner = {"--owner", "NAME",
-                         "name of the holder (default: host, process and a random number)"};
+constexpr FlagSpec kDomain = {"--domain", "N",
+                              "the lock domain, a numbered namespace for locks (default: 0)"};
+constexpr FlagSpec kShared = {"--shared", "", "take the lock in shared mode"};
+constexpr FlagSpec kPermits = {"--permits", "N/LIMIT",
+                               "take N of the LIMIT permits of a semaphore"};
+constexpr FlagSpec kOwner = {"--owner", "NAME",
+                             "name of the holder (default: host, process and a random number)"};
 
-constexpr Flag kRunFlags[] = {
+constexpr FlagSpec kRunFlags[] = {
     kShared,
     kPermits,
     {"--wait", "DURATION", "how long to wait (default: 1 day)"},
@@ -39,21 +40,21 @@ constexpr Flag kRunFlags[] = {
     {"--grace", "DURATION", "time between TERM and KILL when the lock is lost (default: 5s)"},
     kOwner,
     kDomain};
-constexpr Flag kAcquireFlags[] = {
+constexpr FlagSpec kAcquireFlags[] = {
     kShared,
     kPermits,
     {"--wait", "DURATION", "how long to wait (default: do not wait)"},
     {"--lease", "DURATION", "how long the lock is held (default: 30s)"},
     kOwner,
     kDomain};
-constexpr Flag kUpgradeFlags[] = {{"--wait", "DURATION", "how long to wait (default: do not wait)"},
-                                  kDomain};
-constexpr Flag kReleaseFlags[] = {
+constexpr FlagSpec kUpgradeFlags[] = {
+    {"--wait", "DURATION", "how long to wait (default: do not wait)"}, kDomain};
+constexpr FlagSpec kReleaseFlags[] = {
     {"--token", "N", "release the lock only if it is held with this fencing token"},
     {"--all", "", "release all re-entrant holds"},
     kDomain};
-constexpr Flag kWatchFlags[] = {{"--count", "N", "exit after this many changes"}, kDomain};
-constexpr Flag kDomainOnly[] = {kDomain};
+constexpr FlagSpec kWatchFlags[] = {{"--count", "N", "exit after this many changes"}, kDomain};
+constexpr FlagSpec kDomainOnly[] = {kDomain};
 
 constexpr size_t kWordsMax = limits::kBatchItemsMax;
 constexpr size_t kLocksMax = limits::kLockItemsMax;
@@ -134,7 +135,7 @@ constexpr std::string_view kIntro =
     "  quorate lock run ls -- COMMAND        Use 'run' if the lock is named like a subcommand.";
 
 // "lock NAME -- CMD" is short for "lock run NAME -- CMD". The short form is recognised by the "--".
-ExitCode lock_main(const std::vector<std::string>& words, Io& io) {
+ExitCode lock_main(const std::vector<std::string>& words, ConsoleIo& io) {
   std::vector<std::string> all = words;
   const bool has_command = std::find(words.begin(), words.end(), "--") != words.end();
   if (!words.empty() && has_command && (words[0] != "run") && !is_command(words[0])) {
@@ -161,14 +162,14 @@ namespace {
 // Sends a command that may wait for a lock. If the wait is cut off, because the node stops or the
 // connection breaks, the command is sent again with the remaining wait time.
 template <class V>
-client::ResponseOrError<V> ask_for_hold(Session& session, const V& verb) {
+client::ResponseOrError<V> ask_for_hold(CommandContext& session, const V& verb) {
   const Result<Duration> wait =
       parse_span(session.arguments().value("--wait").value_or("0"), "--wait");
   RETURN_IF_ERROR(wait);
   const client::LeaseClock::time_point end = client::LeaseClock::now() + client::nanos(*wait);
   for (Duration left = *wait;; left = client::left_until(end)) {
     client::HttpClient http = session.client_for(left);
-    client::Call how = client::with_key();
+    client::HttpRequest how = client::with_key();
     how.waits = true;
     const client::ExtraFields waits =
         left == Duration() ? client::ExtraFields() : client::waiting_for(left);
@@ -182,7 +183,7 @@ client::ResponseOrError<V> ask_for_hold(Session& session, const V& verb) {
 
 // Runs Upgrade or Downgrade. The two arguments are the name of the lock and its owner.
 template <class V>
-ExitCode change_mode(Session& session) {
+ExitCode change_mode(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const auto answer = ask_for_hold(session, V{{.owner = arguments.words[1]}, arguments.words[0]});
   if (!answer.ok()) {
@@ -204,7 +205,7 @@ std::string new_owner() {
          client::new_idempotency_key().substr(0, 8);
 }
 
-ExitCode fail_to_take(Session& session, const Status& status, Names names) {
+ExitCode fail_to_take(CommandContext& session, const Status& status, Names names) {
   const bool is_busy =
       status.code() == Code::kTimeout || status.code() == Code::kPreconditionFailed;
   std::string text = status.message();
@@ -220,7 +221,7 @@ ExitCode fail_to_take(Session& session, const Status& status, Names names) {
   return is_refusal ? ExitCode::kRefused : exit;
 }
 
-Result<LockItems> items_of(const Session& session, Names names) {
+Result<LockItems> items_of(const CommandContext& session, Names names) {
   const Arguments& arguments = session.arguments();
   lock::Acquire::Item kind = {.mode = arguments.has("--shared") ? lock::Mode::kShared
                                                                 : lock::Mode::kExclusive};
@@ -245,7 +246,7 @@ Result<LockItems> items_of(const Session& session, Names names) {
   return items;
 }
 
-ExitCode lock_acquire(Session& session) {
+ExitCode lock_acquire(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const Result<LockItems> items = items_of(session, arguments.words);
   if (!items.ok()) {
@@ -264,10 +265,10 @@ ExitCode lock_acquire(Session& session) {
   });
 }
 
-ExitCode lock_upgrade(Session& session) { return change_mode<lock::Upgrade>(session); }
-ExitCode lock_downgrade(Session& session) { return change_mode<lock::Downgrade>(session); }
+ExitCode lock_upgrade(CommandContext& session) { return change_mode<lock::Upgrade>(session); }
+ExitCode lock_downgrade(CommandContext& session) { return change_mode<lock::Downgrade>(session); }
 
-ExitCode lock_release(Session& session) {
+ExitCode lock_release(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   lock::Release release = {.who = {.owner = arguments.words[1]},
                            .name = arguments.words[0],
@@ -371,9 +372,9 @@ std::string describe_owner(const std::string& name,
 }
 
 // Splits the stream of a watch into lines, and prints them.
-class LockPrinter {
+class LockWatchPrinter {
  public:
-  LockPrinter(Session& session, uint64_t max) : session_(session), left_(max) {}
+  LockWatchPrinter(CommandContext& session, uint64_t max) : session_(session), left_(max) {}
 
   // Returns false when enough events were printed.
   bool handle_chunk(std::string_view piece) {
@@ -415,7 +416,7 @@ class LockPrinter {
            std::to_string(event.token.value()) + "\n";
   }
 
-  Session& session_;
+  CommandContext& session_;
   uint64_t left_;
   std::string rest_;
   bool moved_ = false;
@@ -423,7 +424,7 @@ class LockPrinter {
 
 }  // namespace
 
-std::string holders_of(Session& session, std::string_view name) {
+std::string holders_of(CommandContext& session, std::string_view name) {
   const lock::Info info = {.name = name};
   const auto lock = client::received<lock::LockDetails>(client::body_of(session.call_once(
       client::call_of(info.kVerb, client::RequestFields(info), {}, domain_of(session)))));
@@ -436,7 +437,7 @@ std::string holders_of(Session& session, std::string_view name) {
 }
 
 // Lists the locks in use, and fetches page after page until the list is complete.
-ExitCode lock_list(Session& session) {
+ExitCode lock_list(CommandContext& session) {
   std::string prefix;
   if (!session.arguments().words.empty()) {
     prefix = session.arguments().words[0];
@@ -461,13 +462,13 @@ ExitCode lock_list(Session& session) {
   return ExitCode::kDone;
 }
 
-ExitCode lock_info(Session& session) {
+ExitCode lock_info(CommandContext& session) {
   const std::string& name = session.arguments().words[0];
   return show(session, ask(session, lock::Info{.name = name}, {"--domain"}),
               [&](const auto& body) { return describe_details(name, body); });
 }
 
-ExitCode lock_owner(Session& session) {
+ExitCode lock_owner(CommandContext& session) {
   const std::string& name = session.arguments().words[0];
   return show(session, ask(session, lock::GetOwner{{.owner = name}}, {"--domain"}),
               [&](const auto& body) { return describe_owner(name, body); });
@@ -475,13 +476,13 @@ ExitCode lock_owner(Session& session) {
 
 // If the node fails, the watch reconnects to another node, which sends the state of all locks
 // again.
-ExitCode lock_watch(Session& session) {
+ExitCode lock_watch(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
   if (!count.ok()) {
     return session.usage_error(count.status().message());
   }
-  LockPrinter lines(session, *count == 0 ? UINT64_MAX : *count);
+  LockWatchPrinter lines(session, *count == 0 ? UINT64_MAX : *count);
   for (RetryTimer retry_timer = session.retry_timer();;) {
     UrlBuilder target("/v1/locks:watch");
     target.pass(arguments, "--domain", "domain");

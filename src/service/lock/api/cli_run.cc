@@ -203,7 +203,7 @@ class LockAcquisition {
   using IsOver = std::function<bool()>;
 
   // The strings that `items` point to must outlive the LockAcquisition.
-  LockAcquisition(const Session& session, const std::string& owner, LockItems items);
+  LockAcquisition(const CommandContext& session, const std::string& owner, LockItems items);
 
   // Records which locks and permits the owner holds before the acquire is sent. If the response is
   // lost, outcome_of() compares with these counts to tell whether the acquire was granted.
@@ -230,8 +230,8 @@ class LockAcquisition {
   };
 
   template <class V>
-  [[nodiscard]] client::ResponseOrError<V> send(client::HttpClient& http, const V& verb,
-                                                client::Call how = client::with_key()) const {
+  [[nodiscard]] client::ResponseOrError<V> send(
+      client::HttpClient& http, const V& verb, client::HttpRequest how = client::with_key()) const {
     return client::ask(http, verb, std::move(how), domain_of(session_));
   }
   // Finds out whether the locks were granted, by comparing the locks that the owner holds now with
@@ -243,7 +243,7 @@ class LockAcquisition {
   // request is still queued for the locks, it stays queued, and this call does not wait for it.
   [[nodiscard]] Result<AcquireOutcome> ask_again(client::HttpClient& http, Request request) const;
 
-  const Session& session_;
+  const CommandContext& session_;
   const std::string owner_;
   const service::lock::OwnerRef who_ = {.owner = owner_};
   const LockItems items_;
@@ -257,7 +257,8 @@ namespace lock = service::lock;
 using client::left_until;
 
 // The Acquire request carries no lease duration, because that was set when the owner was created.
-LockAcquisition::LockAcquisition(const Session& session, const std::string& owner, LockItems items)
+LockAcquisition::LockAcquisition(const CommandContext& session, const std::string& owner,
+                                 LockItems items)
     : session_(session), owner_(owner), items_(std::move(items)), request_{{who_, items_}} {}
 
 void LockAcquisition::note_held(const lock::OwnerDetails& owner) {
@@ -282,7 +283,7 @@ Result<uint64_t> LockAcquisition::acquire(Duration wait, const IsOver& is_over) 
     request_.key = client::new_idempotency_key();
     request_.sent = Clock::now();
     const lock::Acquire verb = request_.verb;
-    client::Call call = client::with_key(request_.key);
+    client::HttpRequest call = client::with_key(request_.key);
     guard.unlock();
     call.waits = true;
     call.is_over = is_over;
@@ -340,7 +341,7 @@ Result<LockAcquisition::AcquireOutcome> LockAcquisition::outcome_of(client::Http
 Result<LockAcquisition::AcquireOutcome> LockAcquisition::ask_again(client::HttpClient& http,
                                                                    Request request) const {
   request.verb.background = true;
-  client::Call call = client::with_key(request.key);
+  client::HttpRequest call = client::with_key(request.key);
   call.age = Duration::nanos((Clock::now() - request.sent).count());
   const auto response = send(http, request.verb, call);
   if (response.status().reason() == Reason::kForgotten) {
@@ -400,7 +401,7 @@ class LeaseRenewer {
 
   // `renewal` is the request that renews the lease. `since` is the start of the current lease.
   // REQUIRES: the call that created or last renewed the lock owner began at `since`.
-  LeaseRenewer(client::Options options, client::Call renewal, Duration lease,
+  LeaseRenewer(client::Options options, client::HttpRequest renewal, Duration lease,
                Clock::time_point since);
   ~LeaseRenewer();
   LeaseRenewer(const LeaseRenewer&) = delete;
@@ -416,7 +417,7 @@ class LeaseRenewer {
 
  private:
   [[nodiscard]] bool holds(client::HttpClient& http, uint64_t broken);
-  void run(const client::Options& options, const client::Call& call);
+  void run(const client::Options& options, const client::HttpRequest& call);
 
   const std::chrono::nanoseconds lease_;
   std::atomic<Clock::time_point> good_until_;
@@ -429,7 +430,7 @@ class LeaseRenewer {
   std::thread thread_;
 };
 
-LeaseRenewer::LeaseRenewer(client::Options options, client::Call renewal, Duration lease,
+LeaseRenewer::LeaseRenewer(client::Options options, client::HttpRequest renewal, Duration lease,
                            Clock::time_point since)
     : lease_(client::nanos(lease)), good_until_(since + lease_) {
   // A renewal request that hangs must time out early enough for a retry before the lease expires.
@@ -461,11 +462,11 @@ bool LeaseRenewer::holds(client::HttpClient& http, uint64_t broken) {
   if (!holds || broken == broken_seen_) {
     return true;
   }
-  const Result<bool> said = holds(http);
-  if (said.ok()) {
+  const Result<bool> still_held = holds(http);
+  if (still_held.ok()) {
     broken_seen_ = broken;
   }
-  return !said.ok() || *said;
+  return !still_held.ok() || *still_held;
 }
 
 bool LeaseRenewer::lost() const {
@@ -475,7 +476,7 @@ bool LeaseRenewer::lost() const {
   return lost_;
 }
 
-void LeaseRenewer::run(const client::Options& options, const client::Call& call) {
+void LeaseRenewer::run(const client::Options& options, const client::HttpRequest& call) {
   client::HttpClient http(options);
   std::unique_lock guard(mutex_);
   while (!ends_ && !lost()) {
@@ -559,7 +560,7 @@ struct LockRunOptions {
   [[nodiscard]] lock::OwnerRef who() const { return {.owner = owner}; }
 };
 
-Result<LockRunOptions> plan_of(const Session& session) {
+Result<LockRunOptions> plan_of(const CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const std::vector<std::string>& words = arguments.words;
   const size_t names = std::max<size_t>(arguments.split.value_or(1), 1);
@@ -594,7 +595,7 @@ Result<LockRunOptions> plan_of(const Session& session) {
 
 // Creates or renews the owner of the locks. An owner named with --owner may be in use by another
 // process, so its lease is never shortened.
-Status open_owner(Session& session, LockRunOptions& plan) {
+Status open_owner(CommandContext& session, LockRunOptions& plan) {
   Duration lease = plan.lease;
   if (plan.is_named) {
     const auto there = ask(session, lock::GetOwner{plan.who()}, {"--domain"});
@@ -610,7 +611,7 @@ Status open_owner(Session& session, LockRunOptions& plan) {
 
 // Releases the locks after the command has ended. If no node can be reached, they stay held until
 // the lease expires. Returns false if a lock was already lost.
-bool give_back(Session& session, const LockRunOptions& plan) {
+bool give_back(CommandContext& session, const LockRunOptions& plan) {
   if (!plan.is_named) {
     const auto closed = ask(session, lock::CloseOwner{plan.who()}, {"--domain"});
     return !closed.ok() || closed->released >= plan.names.size();
@@ -620,7 +621,7 @@ bool give_back(Session& session, const LockRunOptions& plan) {
 }
 
 // Abandons the wait for the locks, after a signal or when the cluster could not be reached.
-void give_up(const Session& session, const LockRunOptions& plan) {
+void give_up(const CommandContext& session, const LockRunOptions& plan) {
   if (plan.is_named) {
     return plan.claim->withdraw(kReleaseTimeout);
   }
@@ -631,7 +632,7 @@ void give_up(const Session& session, const LockRunOptions& plan) {
 }
 
 // Prints who holds each lock, so that the user knows the reason for a possibly long wait.
-void tell_whom_it_waits_for(Session& session, const LockRunOptions& plan) {
+void tell_whom_it_waits_for(CommandContext& session, const LockRunOptions& plan) {
   const Arguments& arguments = session.arguments();
   const bool is_exclusive = !arguments.has("--shared") && !arguments.has("--permits");
   for (const std::string& name : plan.names) {
@@ -651,8 +652,8 @@ struct AcquiredLocks {
   Result<uint64_t> answer;  // the token
 };
 
-AcquiredLocks acquire_locks(Session& session, const Signals& signals, LockRunOptions& plan) {
-  const InterruptHandler interruption(signals, [&] { give_up(session, plan); });
+AcquiredLocks acquire_locks(CommandContext& session, const Signals& signals, LockRunOptions& plan) {
+  const LockWaitSignalHandler interruption(signals, [&] { give_up(session, plan); });
   const Clock::time_point since = Clock::now();
   const Status opened = open_owner(session, plan);
   if (!opened.ok()) {
@@ -672,7 +673,7 @@ AcquiredLocks acquire_locks(Session& session, const Signals& signals, LockRunOpt
 
 // Warns if this process runs under a parent "quorate lock" that holds the same lock. The two would
 // wait for each other. The cluster cannot detect this deadlock, because they use different owners.
-void warn_of_itself(Session& session, const LockRunOptions& plan) {
+void warn_of_itself(CommandContext& session, const LockRunOptions& plan) {
   const char* const name = std::getenv("QUORATE_LOCK_NAME");
   const char* const owner = std::getenv("QUORATE_LOCK_OWNER");
   const bool is_held = name != nullptr && owner != nullptr &&
@@ -708,7 +709,7 @@ Result<bool> are_held(client::HttpClient& http, const LockRunOptions& plan,
 // locks, and is usually the first lock's token too. But an owner given with --owner may already
 // have held the first lock, with an older token. For such an owner, the token is read from the
 // cluster.
-uint64_t token_of(Session& session, const LockRunOptions& plan, uint64_t granted) {
+uint64_t token_of(CommandContext& session, const LockRunOptions& plan, uint64_t granted) {
   if (!plan.is_named || plan.names.size() == 1) {
     return granted;
   }
@@ -723,14 +724,14 @@ uint64_t token_of(Session& session, const LockRunOptions& plan, uint64_t granted
   return own->token.value();
 }
 
-ExitCode say_that_it_did_not_run(Session& session) {
+ExitCode say_that_it_did_not_run(CommandContext& session) {
   session.io().error("quorate: the lock was lost before the command began; it did not run\n");
   return static_cast<ExitCode>(kLost);
 }
 
 // REQUIRES: the locks were granted.
-ExitCode run_command_under(Session& session, const Signals& signals, const LockRunOptions& plan,
-                           const AcquiredLocks& taken) {
+ExitCode run_command_under(CommandContext& session, const Signals& signals,
+                           const LockRunOptions& plan, const AcquiredLocks& taken) {
   const std::string token = std::to_string(token_of(session, plan, *taken.answer));
   setenv("QUORATE_LOCK_TOKEN", token.c_str(), 1);
   setenv("QUORATE_LOCK_NAME", plan.names.front().c_str(), 1);
@@ -756,7 +757,8 @@ ExitCode run_command_under(Session& session, const Signals& signals, const LockR
 // Handles a failed acquire. If the request may still be queued, it is cancelled. This matters for
 // an owner given with --owner, which other processes may keep alive: the owner could get the lock
 // after this process has exited, and nobody would release it.
-ExitCode end_without(Session& session, const LockRunOptions& plan, const AcquiredLocks& taken) {
+ExitCode end_without(CommandContext& session, const LockRunOptions& plan,
+                     const AcquiredLocks& taken) {
   const Code code = taken.answer.status().code();
   if (plan.is_named && (code == Code::kUnavailable || code == Code::kUnknownOutcome)) {
     give_up(session, plan);
@@ -769,7 +771,7 @@ ExitCode end_without(Session& session, const LockRunOptions& plan, const Acquire
 
 }  // namespace
 
-ExitCode lock_run(Session& session) {
+ExitCode lock_run(CommandContext& session) {
   const Signals signals;  // must block the signals before any other thread starts
   Result<LockRunOptions> plan = plan_of(session);
   if (!plan.ok()) {

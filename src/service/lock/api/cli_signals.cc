@@ -43,16 +43,16 @@ int Signals::next(siginfo_t& info, const timespec& timeout) const {
   return sigtimedwait(&heard_, &info, &timeout);
 }
 
-InterruptHandler::InterruptHandler(const Signals& signals, std::function<void()> farewell)
+LockWaitSignalHandler::LockWaitSignalHandler(const Signals& signals, std::function<void()> farewell)
     : farewell_(std::move(farewell)), thread_([this, &signals] { listen(signals); }) {}
 
-InterruptHandler::~InterruptHandler() {
+LockWaitSignalHandler::~LockWaitSignalHandler() {
   is_over_ = true;
   pthread_kill(thread_.native_handle(), SIGCHLD);
   thread_.join();
 }
 
-void InterruptHandler::listen(const Signals& signals) const {
+void LockWaitSignalHandler::listen(const Signals& signals) const {
   while (!is_over_) {
     siginfo_t info;
     const int number = signals.next(info, kLong);

@@ -33,13 +33,13 @@ class Signals {
 
 // Handles signals while the process still waits for the lock. On a signal, a
 // background thread calls `farewell` to cancel the wait, and then lets the signal end the process.
-class InterruptHandler {
+class LockWaitSignalHandler {
  public:
-  InterruptHandler(const Signals& signals, std::function<void()> farewell);
+  LockWaitSignalHandler(const Signals& signals, std::function<void()> farewell);
   // If a signal has arrived, the destructor does not return, because the process is ending.
-  ~InterruptHandler();
-  InterruptHandler(const InterruptHandler&) = delete;
-  InterruptHandler& operator=(const InterruptHandler&) = delete;
+  ~LockWaitSignalHandler();
+  LockWaitSignalHandler(const LockWaitSignalHandler&) = delete;
+  LockWaitSignalHandler& operator=(const LockWaitSignalHandler&) = delete;
 
  private:
   void listen(const Signals& signals) const;

@@ -50,7 +50,7 @@ TEST(LockSignals, a_signal_before_the_command_starts_runs_the_cleanup_and_ends_t
   const auto wait = [] {
     mind_interrupts();
     const Signals signals;
-    const InterruptHandler interruption(signals, [] { std::fputs("farewell", stderr); });
+    const LockWaitSignalHandler interruption(signals, [] { std::fputs("farewell", stderr); });
     kill(getpid(), SIGINT);
     pause();
   };
@@ -61,7 +61,7 @@ TEST(LockSignals, a_signal_after_the_command_starts_is_left_for_the_command) {
   expect_in_a_process([] {
     const Signals signals;
     {
-      const InterruptHandler interruption(signals, [] {});
+      const LockWaitSignalHandler interruption(signals, [] {});
     }
     kill(getpid(), SIGTERM);
     siginfo_t info;

@@ -10,8 +10,8 @@ namespace quorate::service {
 
 ServiceInfo describe_lock() {
   ServiceInfo info = describe<lock::State>();
-  info.live = [](const AnyMachine& machine, Stamp now) -> LiveView {
-    const lock::Usage usage = stats_of<lock::State>(machine, now);
+  info.live = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
+    const lock::LockStats usage = stats_of<lock::State>(machine, now);
     return {{{"held", usage.locks}, {"waiting", usage.waits}}, usage.deadlocks_resolved};
   };
   info.incidents = [](const AnyMachine& machine, Stamp now) -> std::vector<IncidentCount> {

@@ -18,7 +18,7 @@ namespace {
 
 using Item = lock::Acquire::Item;
 
-struct LockContext {
+struct LockRouteContext {
   lock::Api& api;
   const env::Clock& clock;
   verb::AnyApi any;
@@ -28,7 +28,7 @@ struct LockContext {
 // Responds when the lock request has been granted or has failed. If the client disconnects earlier,
 // the request is cancelled.
 template <class V>
-Status run_verb(LockContext& context, const V& verb, const Request& request,
+Status run_verb(LockRouteContext& context, const V& verb, const Request& request,
                 const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
@@ -43,9 +43,9 @@ Status run_verb(LockContext& context, const V& verb, const Request& request,
 
 // Acquires a single lock. The fields of the lock (name, mode, permits) are at the top level of the
 // request instead of in a "locks" array.
-Status acquire_one(LockContext& context, const Request& request, const Responder& responder) {
-  JsonSource source(request, JsonSource::FieldLocation::kBody);
-  verb::FieldInput input(source);
+Status acquire_one(LockRouteContext& context, const Request& request, const Responder& responder) {
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
+  verb::RequestFieldReader input(source);
   lock::Acquire acquire;
   Item::Input item;
   input("", acquire.who);
@@ -60,9 +60,9 @@ Status acquire_one(LockContext& context, const Request& request, const Responder
 
 constexpr verb::Rule kTimeoutOld = {.preset = 10'000};
 
-Status lock_old(LockContext& context, const Request& request, const Responder& responder) {
-  JsonSource source(request, JsonSource::FieldLocation::kBody);
-  verb::FieldInput input(source);
+Status lock_old(LockRouteContext& context, const Request& request, const Responder& responder) {
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
+  verb::RequestFieldReader input(source);
   lock::Acquire acquire;
   Item::Input item;
   input("domain", acquire.who.domain, lock::kDomain);
@@ -76,9 +76,9 @@ Status lock_old(LockContext& context, const Request& request, const Responder& r
   return run_verb(context, acquire, request, responder);
 }
 
-Status unlock_old(LockContext& context, const Request& request, const Responder& responder) {
-  JsonSource source(request, JsonSource::FieldLocation::kBody);
-  verb::FieldInput input(source);
+Status unlock_old(LockRouteContext& context, const Request& request, const Responder& responder) {
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
+  verb::RequestFieldReader input(source);
   lock::Release release;
   input("domain", release.who.domain, lock::kDomain);
   input("resource", release.name, lock::kLockName);
@@ -88,31 +88,34 @@ Status unlock_old(LockContext& context, const Request& request, const Responder&
   return run_verb(context, release, request, responder);
 }
 
-Status watch(LockContext& context, const Request& request, const Responder& responder) {
+Status watch(LockRouteContext& context, const Request& request, const Responder& responder) {
   return context.watches->watch(request, responder);
 }
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr Parameter kName = {"name", ParameterIn::kPath, "string",
-                             "Any bytes, percent-encoded; slashes need no encoding."};
-constexpr Parameter kDomain = {"domain", ParameterIn::kQuery, "integer", lock::kDomain.text};
+constexpr ParameterDoc kName = {"name", ParameterLocation::kPath, "string",
+                                "Any bytes, percent-encoded; slashes need no encoding."};
+constexpr ParameterDoc kDomain = {"domain", ParameterLocation::kQuery, "integer",
+                                  lock::kDomain.text};
 
-constexpr Parameter kOfLock[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
-constexpr Parameter kOfOld[] = {kDomain, kKeyParameter, kTimeoutParameter};
-constexpr Parameter kOfWatch[] = {
-    {"name", ParameterIn::kQuery, "string", "Watches one lock, with its holders and waiters."},
-    {"prefix", ParameterIn::kQuery, "string",
+constexpr ParameterDoc kOfLock[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kOfOld[] = {kDomain, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kOfWatch[] = {
+    {"name", ParameterLocation::kQuery, "string",
+     "Watches one lock, with its holders and waiters."},
+    {"prefix", ParameterLocation::kQuery, "string",
      "Watches all locks whose names begin with this prefix."},
-    {"format", ParameterIn::kQuery, "string",
+    {"format", ParameterLocation::kQuery, "string",
      "'lines' for JSON lines (default), or 'events' for server-sent events."},
     kDomain,
-    {"Accept", ParameterIn::kHeader, "string", "text/event-stream is the same as format=events."}};
+    {"Accept", ParameterLocation::kHeader, "string",
+     "text/event-stream is the same as format=events."}};
 
 constexpr std::string_view kGranted =
     R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";
 
-constexpr RouteDefinition<LockContext> kRows[] = {
+constexpr RouteDefinition<LockRouteContext> kRows[] = {
     {waiting(
          {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
           "Take a lock. `mode` is exclusive (default), shared, or permits. Use permits for a "
@@ -154,9 +157,9 @@ constexpr RouteDefinition<LockContext> kRows[] = {
 void bind_lock(const ServiceDependencies& parts, Router& router) {
   lock::Api& api = verb::api_of<lock::State>(parts.services);
   add_routes(kRows,
-             std::make_shared<LockContext>(
-                 LockContext{api, parts.clock, verb::AnyApi(api),
-                             std::make_shared<LockWatches>(api, parts.clock, parts.timer)}),
+             std::make_shared<LockRouteContext>(
+                 LockRouteContext{api, parts.clock, verb::AnyApi(api),
+                                  std::make_shared<LockWatches>(api, parts.clock, parts.timer)}),
              router);
 }
 

@@ -236,7 +236,7 @@ TEST_F(LocksOverHttp, an_invalid_request_is_refused_and_changes_nothing) {
   const struct {
     const char* target;
     const char* body;
-    const char* said;
+    const char* expected_text;
   } rows[] = {
       {"/v1/locks/x/acquire", "{", "not JSON"},
       {"/v1/locks/x/acquire", "[]", "must be a JSON object"},
@@ -262,7 +262,7 @@ TEST_F(LocksOverHttp, an_invalid_request_is_refused_and_changes_nothing) {
   for (const auto& row : rows) {
     const Response response = post(row.target, row.body);
     EXPECT_EQ(response.status, 400) << row.body << response.body;
-    EXPECT_TRUE(has(response, row.said)) << row.body << response.body;
+    EXPECT_TRUE(has(response, row.expected_text)) << row.body << response.body;
   }
   EXPECT_EQ(say(Method::kGet, "/v1/locks?limit=x").status, 400);
   EXPECT_EQ(say(Method::kGet, "/v1/locks").body, "{\"locks\":[],\"more\":false}\n");

@@ -50,7 +50,8 @@ class LockGroup final : public state::NotifyingProposer {
     }
     query(beat, std::move(done));
   }
-  state::LocalRead read_here(GroupId group, state::ServiceId service, state::ReadMode) override {
+  state::LocalReadView read_here(GroupId group, state::ServiceId service,
+                                 state::ReadMode) override {
     if (!injected_error.ok()) {
       return {};
     }

@@ -35,7 +35,7 @@ constexpr state::ReadMode kHere = {
 
 }  // namespace
 
-class LockStream final : public EventStream<verb::WatchClient> {
+class LockEventStream final : public EventStream<verb::WatchClient> {
  public:
   using EventStream::EventStream;
   // Keeps an idle JSON-lines stream alive. Server-sent event streams have their own pings.
@@ -63,7 +63,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     }
   };
 
-  LockWatch(LockWatches& owner, WatchScope scope, const std::shared_ptr<LockStream>& stream)
+  LockWatch(LockWatches& owner, WatchScope scope, const std::shared_ptr<LockEventStream>& stream)
       : Watch({owner.api_.group_of(scope.domain)}, stream),
         owner_(owner),
         memory_(owner.memory_),
@@ -73,12 +73,12 @@ class LockWatches::LockWatch final : public verb::Watch {
   [[nodiscard]] Status permit(const Caller* caller) const override {
     return verb::permit(caller, state::ServiceId::kLock, scope_.query());
   }
-  [[nodiscard]] bool has_changes(size_t, const state::LocalRead& here) const override {
+  [[nodiscard]] bool has_changes(size_t, const state::LocalReadView& here) const override {
     return !is_asking_ &&
            (!next_page_.empty() ||
             (here.machine == nullptr ? is_stale(0) : here.origin.index != scanned_index_));
   }
-  [[nodiscard]] Instant advance(size_t, const state::LocalRead& here, Instant now) override {
+  [[nodiscard]] Instant advance(size_t, const state::LocalReadView& here, Instant now) override {
     const bool is_first_page = next_page_.empty();
     const bool is_here = here.machine != nullptr;
     const Instant due =
@@ -130,9 +130,9 @@ class LockWatches::LockWatch final : public verb::Watch {
       // contains remaining wait times, which differ on every read.
       std::string state;
       verb::write_value(*details, state);
-      tell(scope_.name, state, [&](JsonWriter& json, JsonSink& sink) {
+      tell(scope_.name, state, [&](JsonWriter& json, JsonFieldSink& sink) {
         write_bytes("name", scope_.name, json);
-        verb::Printable(*details).print(sink);
+        verb::AnyAnswerRef(*details).print(sink);
       });
     }
     finish();
@@ -147,7 +147,7 @@ class LockWatches::LockWatch final : public verb::Watch {
       std::string state;
       verb::write_value(summary, state);
       tell(summary.name, state,
-           [&](JsonWriter&, JsonSink& sink) { verb::Printable(summary).print(sink); });
+           [&](JsonWriter&, JsonFieldSink& sink) { verb::AnyAnswerRef(summary).print(sink); });
     }
     if (!memory_.hold(known_bytes_)) {
       owner_.loop_.end(
@@ -183,7 +183,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     known->second.digest = digest;
     std::string body;
     JsonWriter json(body);
-    JsonSink sink(json, owner_.clock_.wall());
+    JsonFieldSink sink(json, owner_.clock_.wall());
     json.begin_object().field("type", "lock");
     write(json, sink);
     json.end_object();
@@ -233,7 +233,7 @@ class LockWatches::LockWatch final : public verb::Watch {
   LockWatches& owner_;
   listener::ByteReservation memory_;  // accounts for the memory of known_
   const WatchScope scope_;
-  LockStream& stream_;                                      // the base class owns it
+  LockEventStream& stream_;                                 // the base class owns it
   std::map<std::string, LastSeenLock, std::less<>> known_;  // by the name of a lock
   size_t known_bytes_ = 0;
   uint64_t scan_number_ = 0;            // number of the current or last scan
@@ -252,12 +252,12 @@ LockWatches::LockWatches(lock::Api& api, const env::Clock& clock, env::Timer& ti
       clock_(clock),
       memory_(std::make_shared<listener::ByteBudget>(bytes_max)),
       loop_(api.proposer(), state::ServiceId::kLock, kWatchHeartbeatInterval),
-      timer_(loop_, clock, timer, listener::WaitTimer::PollMode::kYielding) {}
+      timer_(loop_, clock, timer, listener::PollTimer::PollMode::kYielding) {}
 
 Status LockWatches::watch(const Request& request, const Responder& responder) {
   lock::DomainId domain;
-  JsonSource source(request, JsonSource::FieldLocation::kQuery);
-  verb::FieldInput input(source);
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kQuery);
+  verb::RequestFieldReader input(source);
   input("domain", domain, lock::kDomain);
   RETURN_IF_ERROR(source.finish());
   const Result<bool> events = wants_events(request);
@@ -276,7 +276,7 @@ Status LockWatches::watch(const Request& request, const Responder& responder) {
     responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
     return Status::success();
   }
-  const auto stream = std::make_shared<LockStream>(responder, *events);
+  const auto stream = std::make_shared<LockEventStream>(responder, *events);
   const auto watch = std::make_shared<LockWatch>(*this, std::move(scope), stream);
   stream->open();
   loop_.add(watch);

@@ -13,7 +13,7 @@
 #include "base/limits.h"
 #include "http/message.h"
 #include "listener/byte_budget.h"
-#include "listener/wait_timer.h"
+#include "listener/poll_timer.h"
 #include "service/lock/api.h"
 #include "verb/watch_loop.h"
 
@@ -37,7 +37,7 @@ class LockWatches {
   // Each watch remembers which locks it has reported. This budget limits the total memory for that.
   const std::shared_ptr<listener::ByteBudget> memory_;
   verb::WatchLoop loop_;
-  listener::WaitTimer timer_;
+  listener::PollTimer timer_;
 };
 
 }  // namespace quorate::http

@@ -13,8 +13,8 @@
 #include "http/json_fields.h"
 #include "meta/state.h"
 #include "resp/command.h"
-#include "resp/protocol/argument_source.h"
-#include "resp/protocol/reply_sink.h"
+#include "resp/protocol/argument_field_source.h"
+#include "resp/protocol/reply_field_sink.h"
 #include "resp/reply_target.h"
 #include "resp/verb_rows.h"
 #include "service/lock/answers.h"
@@ -70,13 +70,13 @@ struct AcquireOptions : OwnerOptions {
 // error.
 [[nodiscard]] bool take_item(Arguments& words, service::lock::Acquire::Item& item);
 
-void write_owner(const service::lock::OwnerDetails& details, Reply& reply);
+void write_owner(const service::lock::OwnerDetails& details, ReplyWriter& reply);
 
 namespace lock = service::lock;
 
 namespace {
 
-void write_wait(const lock::WaitStatus& wait, Reply& reply) {
+void write_wait(const lock::WaitStatus& wait, ReplyWriter& reply) {
   const bool is_deadlock = wait.state == lock::WaitState::kDeadlock;
   reply.map(is_deadlock ? 5 : 4);
   reply.field("state", lock::name_of(wait.state));
@@ -124,7 +124,7 @@ bool take_item(Arguments& words, lock::Acquire::Item& item) {
   return take_number(words, "limit", item.limit);
 }
 
-void write_owner(const lock::OwnerDetails& details, Reply& reply) {
+void write_owner(const lock::OwnerDetails& details, ReplyWriter& reply) {
   reply.map(6);
   reply.field("lease_ms", details.lease.millis());
   reply.field("lease_end_ms", details.wait.lease_end.millis());
@@ -163,7 +163,7 @@ void take_lock(const ReplyTarget& target, const V& verb) {
       [target, ended](const Result<lock::AcquireResult>& acquired, const state::AnswerOrigin&) {
         *ended = true;
         target.end_wait();
-        target.finish([&](Reply& reply) {
+        target.finish([&](ReplyWriter& reply) {
           if (acquired.ok()) {
             reply.integer(static_cast<int64_t>(acquired->token.value()));
           } else if (is_busy(acquired.status())) {
@@ -202,9 +202,9 @@ void ask(const ReplyTarget& target, const V& verb, Write write_reply) {
                             const state::AnswerOrigin& origin) {
         target.report_if_timed_out(answer, origin, RequestKind::kService);
         if (answer.ok()) {
-          target.finish([&](Reply& reply) { write_reply(*answer, reply); });
+          target.finish([&](ReplyWriter& reply) { write_reply(*answer, reply); });
         } else if (kIsQuery && answer.status().code() == Code::kNotFound) {
-          target.finish([](Reply& reply) { reply.null(); });
+          target.finish([](ReplyWriter& reply) { reply.null(); });
         } else {
           target.fail(answer.status());
         }
@@ -276,7 +276,7 @@ void start_downgrade(Client& client, Arguments arguments, ReplyTicket ticket) {
   DomainOption options;
   if (reads(target, arguments.subspan(3), options)) {
     ask(target, lock::Downgrade{{options.domain, arguments[2]}, arguments[1]},
-        [](const lock::AcquireResult& acquired, Reply& reply) {
+        [](const lock::AcquireResult& acquired, ReplyWriter& reply) {
           reply.integer(static_cast<int64_t>(acquired.token.value()));
         });
   }
@@ -289,13 +289,13 @@ void start_release(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (reads(target, arguments.subspan(3), options)) {
     ask(target,
         lock::Release{{options.domain, arguments[2]}, arguments[1], options.count, options.token},
-        [](const lock::ReleaseResult& released, Reply& reply) {
+        [](const lock::ReleaseResult& released, ReplyWriter& reply) {
           reply.integer(static_cast<int64_t>(released.left));
         });
   }
 }
 
-void write_owned(const lock::OwnerLease& owned, const ReplyTarget& target, Reply& reply) {
+void write_owned(const lock::OwnerLease& owned, const ReplyTarget& target, ReplyWriter& reply) {
   const Stamp now = target.client().context().clock.wall();
   reply.integer(owned.lease_end > now ? (owned.lease_end - now).millis() : 0);
 }
@@ -305,7 +305,7 @@ void start_open(Client& client, Arguments arguments, ReplyTicket ticket) {
   const ReplyTarget target = place_of(client, ticket);
   lock::OpenOwner open;
   if (reads(target, arguments.subspan(1), open)) {
-    ask(target, open, [target](const lock::OwnerLease& owned, Reply& reply) {
+    ask(target, open, [target](const lock::OwnerLease& owned, ReplyWriter& reply) {
       write_owned(owned, target, reply);
     });
   }
@@ -328,7 +328,7 @@ void start_renew(Client& client, Arguments arguments, ReplyTicket ticket) {
     return;
   }
   ask(target, lock::Renew{words.who},
-      [target, with_broken = words.with_broken](const lock::OwnerLease& owned, Reply& reply) {
+      [target, with_broken = words.with_broken](const lock::OwnerLease& owned, ReplyWriter& reply) {
         if (with_broken) {
           reply.array(2);
         }
@@ -347,7 +347,7 @@ void start_break(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (reads(target, arguments.subspan(has_owner ? 3 : 2), options)) {
     ask(target,
         lock::Break{options.domain, arguments[1], has_owner ? arguments[2] : std::string_view()},
-        [](const lock::BreakResult& broken, Reply& reply) {
+        [](const lock::BreakResult& broken, ReplyWriter& reply) {
           reply.integer(static_cast<int64_t>(broken.count));
         });
   }
@@ -364,8 +364,8 @@ void start_owner(Client& client, Arguments arguments, ReplyTicket ticket) {
 // Returns the cluster's identity as 16 hex digits, or an empty string if this node does not know it
 // yet.
 std::string identity_of(state::Proposer& proposer) {
-  const state::LocalRead here = proposer.read_here(meta::kMetaGroup, state::ServiceId::kMeta,
-                                                   {state::Consistency::kEventual, {}});
+  const state::LocalReadView here = proposer.read_here(meta::kMetaGroup, state::ServiceId::kMeta,
+                                                       {state::Consistency::kEventual, {}});
   const meta::State* const state = state::typed<meta::State>(here.machine);
   char text[17] = {};
   if (state != nullptr && state->map().settings.cluster_id != 0) {
@@ -403,19 +403,19 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
   http::Request request;
   request.query.emplace_back("domain", arguments[3]);
   request.body = arguments[4];
-  http::JsonSource source(request, http::JsonSource::FieldLocation::kBody);
+  http::JsonFieldSource source(request, http::JsonFieldSource::FieldLocation::kBody);
   const auto ended = std::make_shared<bool>(false);
-  const auto done = [target, ended, own = std::move(own)](const Result<verb::Printable>& answer,
+  const auto done = [target, ended, own = std::move(own)](const Result<verb::AnyAnswerRef>& answer,
                                                           const state::AnswerOrigin&) {
     *ended = true;
     target.end_wait();
-    target.finish([&](Reply& reply) {
+    target.finish([&](ReplyWriter& reply) {
       if (!answer.ok()) {
         return write_refusal(answer.status(), reply);
       }
       reply.array(2);
       reply.bulk(own);
-      ReplySink::write(*answer, {}, reply);
+      ReplyFieldSink::write(*answer, {}, reply);
     });
   };
   const uint64_t wait = api.call(*verb, source, call_options(client), done);

@@ -23,13 +23,13 @@
 namespace quorate::cli {
 namespace {
 
-constexpr Flag kFence = {"--fence", "LOCK=TOKEN",
-                         "fail if the queue has seen a larger fencing token of this lock"};
-constexpr Flag kFenceDomain = {"--fence-domain", "N",
-                               "the domain of the lock in --fence (default: 0)"};
-constexpr Flag kDead = {"--dead", "", "show only the dead-lettered messages"};
+constexpr FlagSpec kFence = {"--fence", "LOCK=TOKEN",
+                             "fail if the queue has seen a larger fencing token of this lock"};
+constexpr FlagSpec kFenceDomain = {"--fence-domain", "N",
+                                   "the domain of the lock in --fence (default: 0)"};
+constexpr FlagSpec kDead = {"--dead", "", "show only the dead-lettered messages"};
 
-constexpr Flag kProduceFlags[] = {
+constexpr FlagSpec kProduceFlags[] = {
     {"--file", "FILE", "read the message from a file; '-' is standard input"},
     {"--lines", "", "each line of standard input is a message"},
     {"--key", "KEY", "messages with the same key are delivered in order, one at a time"},
@@ -39,16 +39,17 @@ constexpr Flag kProduceFlags[] = {
     {"--id", "ID", "a second message with the same id is ignored"},
     kFence,
     kFenceDomain};
-constexpr Flag kConsumeFlags[] = {
+constexpr FlagSpec kConsumeFlags[] = {
     {"--limit", "N", "maximum number of messages to receive (default: 1)"},
     {"--wait", "DURATION", "wait this long for a message (default: 0s)"},
     {"--lease", "DURATION", "time to acknowledge the messages (default: the setting of the queue)"},
     {"--ack", "", "acknowledge the messages as soon as they are printed"},
     kFence,
     kFenceDomain};
-constexpr Flag kPeekFlags[] = {{"--limit", "N", "maximum number of messages to show (default: 10)"},
-                               {"--after", "ID", "continue after this message"},
-                               kDead};
+constexpr FlagSpec kPeekFlags[] = {
+    {"--limit", "N", "maximum number of messages to show (default: 10)"},
+    {"--after", "ID", "continue after this message"},
+    kDead};
 const Command kCommands[] = {
     {"produce", "NAME [BODY|-]", "Send a message; prints its number.",
      "On success, a majority of replicas has the message on disk. The first message creates "
@@ -104,7 +105,7 @@ std::span<const Command> queue_commands() {
   return kAll;
 }
 
-ExitCode queue_main(const std::vector<std::string>& words, Io& io) {
+ExitCode queue_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_command("queue", kIntro, queue_commands(), words, io);
 }
 
@@ -119,7 +120,7 @@ constexpr size_t kLinesAtOnce = 1'000;
 constexpr size_t kLineBytesAtOnce = limits::kRequestBytesMax / 4;
 
 // Sends each line of standard input as one message. --key, --delay and --ttl apply to all of them.
-ExitCode produce_lines(Session& session) {
+ExitCode produce_lines(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const std::string key = arguments.value("--key").value_or("");
   const Result<Duration> delay = parse_span(arguments.value("--delay").value_or("0"), "--delay");
@@ -155,7 +156,7 @@ ExitCode produce_lines(Session& session) {
 
 }  // namespace
 
-ExitCode queue_produce(Session& session) {
+ExitCode queue_produce(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   if (arguments.has("--lines")) {
     const bool has_more = arguments.words.size() > 1 || arguments.has("--file") ||
@@ -191,7 +192,7 @@ ExitCode queue_produce(Session& session) {
 
 // Receives messages and prints them. If a response is lost, its messages stay in flight, so the
 // retry gets others. They are delivered again when their lease expires.
-ExitCode queue_consume(Session& session) {
+ExitCode queue_consume(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> limit = parse_whole(arguments.value("--limit").value_or("1"), "--limit");
   if (!limit.ok()) {
@@ -233,7 +234,7 @@ ExitCode queue_consume(Session& session) {
   return ExitCode::kDone;
 }
 
-ExitCode queue_peek(Session& session) {
+ExitCode queue_peek(CommandContext& session) {
   const queue::Peek peek = {session.arguments().words[0]};
   const auto answer = ask(session, peek, {"--limit", "--after", "--dead"});
   return show(session, answer, [](const queue::MessagePage& page) {
@@ -273,7 +274,8 @@ std::vector<std::string> setting_row(std::string name, const json::value& value)
 }
 
 // Appends the message counts to a table row: the columns WAITING through BYTES.
-std::vector<std::string> with_counts(std::vector<std::string> row, const queue::Counts& counts) {
+std::vector<std::string> with_counts(std::vector<std::string> row,
+                                     const queue::MessageCounts& counts) {
   for (const uint64_t count :
        {counts.waiting, counts.delayed, counts.in_flight, counts.dead, counts.bytes}) {
     row.push_back(std::to_string(count));
@@ -283,7 +285,7 @@ std::vector<std::string> with_counts(std::vector<std::string> row, const queue::
 
 std::string describe(const std::string& name, const DecodedResponse<queue::QueueDetails>& queue) {
   using std::to_string;
-  const queue::Counts& counts = queue.counts;
+  const queue::MessageCounts& counts = queue.counts;
   std::string text = shown(name) + ": " + to_string(counts.waiting) + " waiting, " +
                      to_string(counts.delayed) + " delayed, " + to_string(counts.in_flight) +
                      " in flight, " + to_string(counts.dead) + " dead, " + to_string(counts.bytes) +
@@ -306,7 +308,7 @@ std::string describe(const std::string& name, const DecodedResponse<queue::Queue
 }  // namespace
 
 // Lists the queues, and fetches page after page until the list is complete.
-ExitCode queue_list(Session& session) {
+ExitCode queue_list(CommandContext& session) {
   std::string prefix;
   if (!session.arguments().words.empty()) {
     prefix = session.arguments().words[0];
@@ -332,7 +334,7 @@ ExitCode queue_list(Session& session) {
   return ExitCode::kDone;
 }
 
-ExitCode queue_partitions(Session& session) {
+ExitCode queue_partitions(CommandContext& session) {
   const auto answer = ask(session, queue::Partitions{session.arguments().words[0]});
   return show(session, answer, [](const queue::PartitionList& places) {
     std::vector<std::vector<std::string>> rows = {
@@ -347,7 +349,7 @@ ExitCode queue_partitions(Session& session) {
   });
 }
 
-ExitCode queue_info(Session& session) {
+ExitCode queue_info(CommandContext& session) {
   const std::string& name = session.arguments().words[0];
   return show(session, ask(session, queue::Info{name}),
               [&name](const auto& queue) { return describe(name, queue); });

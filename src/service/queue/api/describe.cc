@@ -29,8 +29,8 @@ std::vector<IncidentCount> queues_with_dead(const AnyMachine& machine, Stamp now
 
 ServiceInfo describe_queue() {
   ServiceInfo info = describe<queue::State>();
-  info.live = [](const AnyMachine& machine, Stamp now) -> LiveView {
-    const queue::Usage usage = stats_of<queue::State>(machine, now);
+  info.live = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
+    const queue::QueueStats usage = stats_of<queue::State>(machine, now);
     return {{{"queues", usage.queues},
              {"ready", usage.counts.waiting},
              {"delayed", usage.counts.delayed},

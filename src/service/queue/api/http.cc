@@ -28,8 +28,8 @@ Status send(RouteContext& context, const Request& request, const Responder& resp
   const Result<verb::Fence> fence = read_fence(request);
   RETURN_IF_ERROR(call);
   RETURN_IF_ERROR(fence);
-  JsonSource source(request, JsonSource::FieldLocation::kQuery);
-  verb::FieldInput input(source);
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kQuery);
+  verb::RequestFieldReader input(source);
   queue::Produce::Message message;
   queue::Produce::Message::fields(message, input);
   RETURN_IF_ERROR(source.finish());
@@ -57,9 +57,9 @@ void ack_and_respond(RouteContext& context, const queue::ConsumeResult& delivere
   const queue::MessageView& message = delivered.messages.front();
   queue::ConsumeResult::Delivery shown = delivered.delivery_of(message);
   shown.receipt = {};  // the message is acknowledged here, so omit the receipt
-  JsonSink sink(json, context.clock.wall());
+  JsonFieldSink sink(json, context.clock.wall());
   json.begin_object();
-  verb::Printable(shown).print(sink);
+  verb::AnyAnswerRef(shown).print(sink);
   json.end_object().end_object();
   response.body += '\n';
   context.api.call(
@@ -97,28 +97,28 @@ Status consume_old(RouteContext& context, const Request& request, const Responde
   return Status::success();
 }
 
-constexpr Parameter kName = {"queue", ParameterIn::kPath, "string",
-                             "Name of the queue: any bytes."};
+constexpr ParameterDoc kName = {"queue", ParameterLocation::kPath, "string",
+                                "Name of the queue: any bytes."};
 
 using Message = queue::Produce::Message;
-constexpr Parameter kSend[] = {
+constexpr ParameterDoc kSend[] = {
     kName,
-    {"key", ParameterIn::kQuery, "string", Message::kKey.text},
-    {"priority", ParameterIn::kQuery, "integer", Message::kPriority.text},
-    {"delay", ParameterIn::kQuery, "string", Message::kDelay.text},
-    {"ttl", ParameterIn::kQuery, "string", Message::kTtl.text},
-    {"id", ParameterIn::kQuery, "string", Message::kId.text},
-    {"fence", ParameterIn::kQuery, "string",
+    {"key", ParameterLocation::kQuery, "string", Message::kKey.text},
+    {"priority", ParameterLocation::kQuery, "integer", Message::kPriority.text},
+    {"delay", ParameterLocation::kQuery, "string", Message::kDelay.text},
+    {"ttl", ParameterLocation::kQuery, "string", Message::kTtl.text},
+    {"id", ParameterLocation::kQuery, "string", Message::kId.text},
+    {"fence", ParameterLocation::kQuery, "string",
      "LOCK=TOKEN: fail if the queue has seen a larger fencing token of this lock."},
-    {"fence_domain", ParameterIn::kQuery, "integer",
+    {"fence_domain", ParameterLocation::kQuery, "integer",
      "The domain of the lock named in `fence` (default: 0)."},
     kKeyParameter,
     kTimeoutParameter};
-constexpr Parameter kSendOld[] = {kName, kKeyParameter, kTimeoutParameter};
-constexpr Parameter kTake[] = {kName,
-                               {"wait", ParameterIn::kQuery, "string",
-                                "How long to wait for a message, such as 5s (default: 0)."},
-                               kTimeoutParameter};
+constexpr ParameterDoc kSendOld[] = {kName, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kTake[] = {kName,
+                                  {"wait", ParameterLocation::kQuery, "string",
+                                   "How long to wait for a message, such as 5s (default: 0)."},
+                                  kTimeoutParameter};
 
 constexpr std::string_view kGroup = "Queues";
 constexpr std::string_view kSent = R"({"ids":[17],"known":0})";

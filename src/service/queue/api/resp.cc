@@ -6,8 +6,8 @@
 #include <string>
 #include <vector>
 
-#include "resp/protocol/argument_source.h"
-#include "resp/protocol/reply_sink.h"
+#include "resp/protocol/argument_field_source.h"
+#include "resp/protocol/reply_field_sink.h"
 #include "resp/reply_target.h"
 #include "resp/verb_rows.h"
 #include "service/queue/state.h"
@@ -28,7 +28,7 @@ AcceptResult produce(Client& client, const queue::Produce& produce, Write write_
       produce, call_options(client),
       [place = place_of(client, *ticket), write_reply](const Result<queue::ProduceResult>& produced,
                                                        const state::AnswerOrigin&) {
-        place.finish([&](Reply& reply) {
+        place.finish([&](ReplyWriter& reply) {
           if (produced.ok()) {
             write_reply(*produced, reply);
           } else {
@@ -51,7 +51,7 @@ AcceptResult start_produce(Client& client, Arguments arguments) {
     return client.refuse("ERR " + status.message());
   }
   message.body = arguments[2];
-  return produce(client, command, [](const queue::ProduceResult& produced, Reply& reply) {
+  return produce(client, command, [](const queue::ProduceResult& produced, ReplyWriter& reply) {
     reply.integer(number_of(produced.messages.front()));
   });
 }
@@ -62,7 +62,7 @@ AcceptResult start_produce_many(Client& client, Arguments arguments) {
   for (const std::string_view body : arguments.subspan(2)) {
     command.messages.push_back({.body = body});
   }
-  return produce(client, command, [](const queue::ProduceResult& produced, Reply& reply) {
+  return produce(client, command, [](const queue::ProduceResult& produced, ReplyWriter& reply) {
     reply.array(produced.messages.size());
     for (const queue::ProduceResult::ProducedId& place : produced.messages) {
       reply.integer(number_of(place));

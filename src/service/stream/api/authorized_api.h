@@ -16,13 +16,13 @@ class AuthorizedApi;
 
 // Generic code finds the Api of a state machine M with verb::ApiOf<M>. Using this tag type as M
 // selects AuthorizedApi. The type is never instantiated.
-struct AuthorizedTag : State {
+struct AuthorizedApiTag : State {
   using Api = AuthorizedApi;
 };
 
 class AuthorizedApi final : public verb::Api<State> {
  public:
-  using Machine = AuthorizedTag;
+  using Machine = AuthorizedApiTag;
   using verb::Api<State>::Api;
 
   template <class V>

@@ -39,18 +39,18 @@ constexpr std::string_view kNotForPeople[] = {"take", "complete", "end", "leave"
 constexpr ExternalProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream",
                                      "quorate-stream"};
 
-struct Script {
+struct SqlScript {
   std::string name;
   std::string text;
 };
 
 // Runs quorate-stream to check the scripts; it prints any errors. Returns false only if it found
 // errors. If the check cannot run, for example because the program is not installed, returns true.
-bool are_right(const std::vector<Script>& scripts, bool is_for_flink) {
+bool are_right(const std::vector<SqlScript>& scripts, bool is_for_flink) {
   const File input(std::tmpfile());
   std::vector<std::string> words = {std::string(kEngine.name),
                                     is_for_flink ? "check-flink" : "check-scripts"};
-  for (const Script& script : scripts) {
+  for (const SqlScript& script : scripts) {
     words.insert(words.end(), {script.name, std::to_string(script.text.size())});
     if (input == nullptr ||
         std::fwrite(script.text.data(), 1, script.text.size(), input.get()) != script.text.size()) {
@@ -79,13 +79,13 @@ bool are_right(const std::vector<Script>& scripts, bool is_for_flink) {
 
 // A placeholder handler for commands that quorate-stream runs. They are in kCommands only so that
 // the help lists them.
-ExitCode see_engine(Session& session) {
+ExitCode see_engine(CommandContext& session) {
   return session.usage_error("this command is run by the program quorate-stream");
 }
 
-ExitCode submit(Session& session) {
+ExitCode submit(CommandContext& session) {
   const Arguments& arguments = session.arguments();
-  std::vector<Script> scripts;
+  std::vector<SqlScript> scripts;
   std::string script;
   for (const std::string& path : arguments.words) {
     const Result<std::string> text = read_file(path);
@@ -119,7 +119,7 @@ ExitCode submit(Session& session) {
   });
 }
 
-ExitCode resume(Session& session) {
+ExitCode resume(CommandContext& session) {
   const std::string& name = session.arguments().words[0];
   const auto job = ask(session, jobs::Info{name}, {"--pool"});
   if (!job.ok()) {
@@ -138,7 +138,7 @@ ExitCode resume(Session& session) {
   });
 }
 
-ExitCode list(Session& session) {
+ExitCode list(CommandContext& session) {
   std::string prefix;
   if (!session.arguments().words.empty()) {
     prefix = session.arguments().words[0];
@@ -162,7 +162,7 @@ ExitCode list(Session& session) {
   });
 }
 
-constexpr Flag kSubmitFlags[] = {
+constexpr FlagSpec kSubmitFlags[] = {
     {"--name", "NAME", "name of the job (default: the name of the file)"},
     {"--pool", "POOL", "the worker pool of the job (default: 'default')"},
     {"--interval", "DURATION", "time between two checkpoints (default: 200ms)"},
@@ -173,9 +173,9 @@ constexpr Flag kSubmitFlags[] = {
     {"--runner", "flink=URL", "run and monitor the job in Apache Flink, through its SQL gateway"},
     {"--no-check", "", "do not validate the script locally before submitting it"}};
 
-constexpr Flag kStatusFlags[] = {
+constexpr FlagSpec kStatusFlags[] = {
     {"--pool", "POOL", "the worker pool of the job (default: 'default')"}};
-constexpr Flag kWorkersFlags[] = {
+constexpr FlagSpec kWorkersFlags[] = {
     {"--pool", "PREFIX", "only pools whose names begin with this prefix"}};
 
 const Command kCommands[] = {
@@ -247,7 +247,7 @@ std::span<const Command> stream_commands() {
   return kAll;
 }
 
-ExitCode stream_main(const std::vector<std::string>& words, Io& io) {
+ExitCode stream_main(const std::vector<std::string>& words, ConsoleIo& io) {
   const auto is_help = [](const std::string& word) {
     return word == "help" || word == "--help" || word == "-h";
   };
@@ -300,7 +300,7 @@ std::string shown_lines(std::string_view text) {
 
 std::string describe_progress(const ReceivedJob& job) {
   const jobs::Progress& progress = job.progress;
-  const jobs::JobLoad& load = progress.load;
+  const jobs::JobLoadMetrics& load = progress.load;
   // The rate and the lag are shown only for a running job, because they are outdated otherwise.
   const bool runs = job.job_status.state == jobs::JobState::kRunning;
   std::string text = "read " + to_string(progress.rows) + " rows" +
@@ -370,12 +370,12 @@ std::string describe_job(const ReceivedJob& job) {
 
 }  // namespace
 
-ExitCode stream_status(Session& session) {
+ExitCode stream_status(CommandContext& session) {
   return show(session, ask(session, jobs::Info{session.arguments().words[0]}, {"--pool"}),
               describe_job);
 }
 
-ExitCode stream_workers(Session& session) {
+ExitCode stream_workers(CommandContext& session) {
   return show(session, ask(session, jobs::ListWorkers{}, {"--pool"}),
               [](const jobs::WorkerPage& page) {
                 std::vector<std::vector<std::string>> rows = {{"NAME", "POOL", "JOBS", "SLOTS"}};

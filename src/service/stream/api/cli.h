@@ -4,19 +4,19 @@
 
 #include <span>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 
 namespace quorate::cli {
 
 // The entry point of "quorate stream". For commands that run SQL locally, it replaces the process
 // with quorate-stream, and returns only if that program cannot be started.
-[[nodiscard]] ExitCode stream_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode stream_main(const std::vector<std::string>& words, ConsoleIo& io);
 
 [[nodiscard]] std::span<const Command> stream_commands();
 
 // ---- internal to the folder ---------------------------------------------------------------------
 
-[[nodiscard]] ExitCode stream_status(Session& session);
-[[nodiscard]] ExitCode stream_workers(Session& session);
+[[nodiscard]] ExitCode stream_status(CommandContext& session);
+[[nodiscard]] ExitCode stream_workers(CommandContext& session);
 
 }  // namespace quorate::cli

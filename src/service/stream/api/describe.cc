@@ -73,7 +73,7 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
 
 void report_jobs(const LedMachines& led, Metrics& metrics) {
   size_t shown = 0;
-  for (const LocalRead& here : led.machines) {
+  for (const LocalReadView& here : led.machines) {
     const stream::Answer answer =
         typed<stream::State>(here.machine)->query(stream::List{}, here.now);
     for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
@@ -89,11 +89,11 @@ void report_jobs(const LedMachines& led, Metrics& metrics) {
 
 ServiceInfo describe_stream() {
   ServiceInfo info = describe<stream::State>();
-  info.verbs = verb::verbs_of<stream::AuthorizedTag>;
-  info.make_api = verb::AnyApi::make<stream::AuthorizedTag>;
+  info.verbs = verb::verbs_of<stream::AuthorizedApiTag>;
+  info.make_api = verb::AnyApi::make<stream::AuthorizedApiTag>;
   info.report_objects = report_jobs;
-  info.live = [](const AnyMachine& machine, Stamp now) -> LiveView {
-    const stream::Usage usage = stats_of<stream::State>(machine, now);
+  info.live = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
+    const stream::JobStats usage = stats_of<stream::State>(machine, now);
     return {{{"running", usage.running},
              {"waiting", usage.waiting},
              {"failed", usage.failed},

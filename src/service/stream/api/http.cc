@@ -47,7 +47,7 @@ Status submit(RouteContext& context, const Request& request, const Responder& re
   const Result<std::string_view> script =
       file_in(request.header("content-type").value_or(""), request.body);
   RETURN_IF_ERROR(script);
-  JsonSource source(request, JsonSource::FieldLocation::kQuery);
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kQuery);
   const std::string id(source.text({.name = "name"}).value_or(std::string_view(id_of(*script))));
   RETURN_IF_ERROR(source.finish());
   context.api.call(stream::Submit{.job = id, .script = *script},
@@ -56,7 +56,7 @@ Status submit(RouteContext& context, const Request& request, const Responder& re
                        const Result<stream::SubmitResult>& answer, const AnswerOrigin& origin) {
                      const SubmittedJob job{id, answer.ok() && answer->created};
                      if (answer.ok()) {
-                       send_answer(verb::Printable(job), origin, clock.wall(), responder);
+                       send_answer(verb::AnyAnswerRef(job), origin, clock.wall(), responder);
                      } else {
                        send_answer(answer.status(), origin, clock.wall(), responder);
                      }
@@ -75,7 +75,8 @@ Status tell(RouteContext& context, const Request& request, const Responder& resp
                    [responder, &clock = context.clock, part](
                        const Result<stream::JobDetails>& answer, const AnswerOrigin& origin) {
                      if (answer.ok()) {
-                       send_answer(verb::Printable(part(*answer)), origin, clock.wall(), responder);
+                       send_answer(verb::AnyAnswerRef(part(*answer)), origin, clock.wall(),
+                                   responder);
                      } else {
                        send_answer(answer.status(), origin, clock.wall(), responder);
                      }
@@ -92,11 +93,11 @@ Status tell_metrics(RouteContext& context, const Request& request, const Respond
               [](const stream::JobDetails& job) { return job.progress; });
 }
 
-constexpr Parameter kId = {"id", ParameterIn::kPath, "string", "Name of the job."};
-constexpr Parameter kSubmit[] = {
-    {"name", ParameterIn::kQuery, "string", "Name of the job. Default: derived from the script."},
-    kTimeoutParameter};
-constexpr Parameter kStatus[] = {kId, kTimeoutParameter};
+constexpr ParameterDoc kId = {"id", ParameterLocation::kPath, "string", "Name of the job."};
+constexpr ParameterDoc kSubmit[] = {{"name", ParameterLocation::kQuery, "string",
+                                     "Name of the job. Default: derived from the script."},
+                                    kTimeoutParameter};
+constexpr ParameterDoc kStatus[] = {kId, kTimeoutParameter};
 
 constexpr RouteDefinition<RouteContext> kRows[] = {
     {{Method::kPost, "/jobs/submit", "Streams",
@@ -121,7 +122,7 @@ constexpr RouteDefinition<RouteContext> kRows[] = {
 void bind_stream(const ServiceDependencies& parts, Router& router) {
   add_routes(kRows,
              std::make_shared<RouteContext>(
-                 RouteContext{verb::api_of<stream::AuthorizedTag>(parts.services), parts.clock}),
+                 RouteContext{verb::api_of<stream::AuthorizedApiTag>(parts.services), parts.clock}),
              router);
 }
 

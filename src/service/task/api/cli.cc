@@ -19,7 +19,7 @@ namespace quorate::cli {
 
 namespace task = service::task;
 
-std::string describe_counts(const task::Counts& counts) {
+std::string describe_counts(const task::TaskCounts& counts) {
   const std::pair<uint64_t, const char*> all[] = {
       {counts.passed, "passed"},   {counts.failed, "failed"},   {counts.lost, "lost"},
       {counts.not_run, "not run"}, {counts.skipped, "skipped"}, {counts.cancelled, "cancelled"},
@@ -53,7 +53,7 @@ std::string state_of(const task::RunView& run) {
   return word_for(run.outcome);
 }
 
-ExitCode list_runs(Session& session) {
+ExitCode list_runs(CommandContext& session) {
   const std::vector<std::string>& words = session.arguments().words;
   const std::string prefix = words.empty() ? "" : words[0];
   const auto response = ask(session, task::List{prefix}, {"--pool", "--limit", "--which"});
@@ -89,12 +89,12 @@ std::string describe_run(const task::RunView& run) {
   return text;
 }
 
-ExitCode show_run(Session& session) {
+ExitCode show_run(CommandContext& session) {
   return show(session, ask(session, task::Info{session.arguments().words[0]}, {"--pool"}),
               describe_run);
 }
 
-ExitCode wait_for_run(Session& session) {
+ExitCode wait_for_run(CommandContext& session) {
   client::HttpClient http = session.client_for(kRunWait);
   while (true) {
     const auto run = client::ask(http, task::Wait{session.arguments().words[0]},
@@ -117,7 +117,7 @@ ExitCode wait_for_run(Session& session) {
 // Sends the command V (Cancel or Rerun). The first argument is the run, and the others are task
 // numbers. `line` formats the result.
 template <class V, class Line>
-ExitCode act_on_tasks(Session& session, Line line) {
+ExitCode act_on_tasks(CommandContext& session, Line line) {
   const std::vector<std::string>& words = session.arguments().words;
   V verb = {.run = words[0]};
   for (size_t at = 1; at < words.size(); ++at) {
@@ -131,30 +131,30 @@ ExitCode act_on_tasks(Session& session, Line line) {
   return show(session, ask(session, verb, {"--pool", "--reason"}), line);
 }
 
-ExitCode cancel_run(Session& session) {
+ExitCode cancel_run(CommandContext& session) {
   return act_on_tasks<task::Cancel>(session, [](const task::CancelResult& response) {
     return "cancelled " + std::to_string(response.count) + "\n";
   });
 }
 
-ExitCode retry_tasks(Session& session) {
+ExitCode retry_tasks(CommandContext& session) {
   return act_on_tasks<task::Rerun>(
       session, [](const task::RerunResult& response) { return shown(response.run) + "\n"; });
 }
 
-ExitCode remove_run(Session& session) {
+ExitCode remove_run(CommandContext& session) {
   return show(session, ask(session, task::Drop{session.arguments().words[0]}, {"--pool"}),
               [](const task::DropResult&) { return "removed\n"; });
 }
 
-constexpr Flag kPoolOnly[] = {kPoolFlag};
-constexpr Flag kListFlags[] = {
+constexpr FlagSpec kPoolOnly[] = {kPoolFlag};
+constexpr FlagSpec kListFlags[] = {
     {"--pool", "POOL", "only in this pool"},
     {"--which", "WHICH", "running, failed, passed, cancelled or all (default: all)"},
     {"--limit", "N", "maximum number of runs to show (default: 1000)"}};
-constexpr Flag kCancelFlags[] = {kPoolFlag,
-                                 {"--reason", "TEXT", "reason to show in the status of the run"}};
-constexpr Flag kSubmitFlags[] = {
+constexpr FlagSpec kCancelFlags[] = {
+    kPoolFlag, {"--reason", "TEXT", "reason to show in the status of the run"}};
+constexpr FlagSpec kSubmitFlags[] = {
     kPoolFlag,
     {"--cpu", "N", "processors that each command needs (default: 1)"},
     {"--labels", "NAME,...", "run only on workers that have all of these labels"},
@@ -163,11 +163,11 @@ constexpr Flag kSubmitFlags[] = {
     {"--retries", "N", "retry a failed command this many times (default: 0)"},
     {"--priority", "N", "0 to 9; runs with a higher priority go first (default: 5)"},
     {"--open", "", "keep the run open, because more commands will follow"}};
-constexpr Flag kResultFlags[] = {
+constexpr FlagSpec kResultFlags[] = {
     kPoolFlag,
     {"--which", "WHICH", "failed, flaky, waiting, running, ended or all (default: all)"},
     {"--details", "", "show the output; with --json also the earlier attempts"}};
-constexpr Flag kTestFlags[] = {kPoolFlag, {"--flaky", "", "only flaky tests"}};
+constexpr FlagSpec kTestFlags[] = {kPoolFlag, {"--flaky", "", "only flaky tests"}};
 
 const Command kRunsCommands[] = {
     {"ls", "[PREFIX]", "List runs, newest first.", "Example:\n  quorate runs ls nightly",
@@ -214,7 +214,7 @@ const Command kRunsCommands[] = {
 
 std::span<const Command> runs_commands() { return kRunsCommands; }
 
-ExitCode runs_main(const std::vector<std::string>& words, Io& io) {
+ExitCode runs_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_command("runs", "Tasks that the workers of the cluster run.", runs_commands(), words,
                      io);
 }
@@ -315,7 +315,7 @@ Status read_submit_flags(const Arguments& arguments, task::SettingsUpdate& plan,
 
 }  // namespace
 
-ExitCode run_submit(Session& session) {
+ExitCode run_submit(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   std::vector<std::string> labels;
   if (arguments.has("--labels")) {
@@ -354,7 +354,7 @@ ExitCode run_submit(Session& session) {
   return ExitCode::kDone;
 }
 
-ExitCode run_results(Session& session) {
+ExitCode run_results(CommandContext& session) {
   task::ListResults query = {.run = session.arguments().words[0]};
   for (bool more = true; more;) {
     const auto page = ask(session, query, {"--pool", "--which", "--details"});
@@ -373,7 +373,7 @@ ExitCode run_results(Session& session) {
   return ExitCode::kDone;
 }
 
-ExitCode run_follow(Session& session) {
+ExitCode run_follow(CommandContext& session) {
   task::ListEvents query = {.run = session.arguments().words[0], .only_ends = true};
   client::HttpClient http = session.client_for(kRunWait);
   for (bool ended = false; !ended;) {
@@ -402,7 +402,7 @@ ExitCode run_follow(Session& session) {
 
 // Checks that every task was counted exactly once. The audit fails if the number of tasks differs
 // from the run's counters, if a task has no verdict, or if it has a result but was never leased.
-ExitCode run_audit(Session& session) {
+ExitCode run_audit(CommandContext& session) {
   task::Audit query = {.run = session.arguments().words[0]};
   task::AuditPage last = {.more = true};
   uint64_t proofs = 0;
@@ -444,7 +444,7 @@ ExitCode run_audit(Session& session) {
   return is_good ? ExitCode::kDone : ExitCode::kRefused;
 }
 
-ExitCode run_tests(Session& session) {
+ExitCode run_tests(CommandContext& session) {
   std::vector<std::vector<std::string>> rows = {
       {"TEST", "LAST", "TIME", "RUNS", "FAILED", "FLAKY"}};
   std::string after;
@@ -454,7 +454,7 @@ ExitCode run_tests(Session& session) {
     if (const Status status = print_items(session, page, "tests"); !status.ok()) {
       return session.fail(status);
     }
-    for (const task::HistoryView& test : page->tests) {
+    for (const task::TestHistoryView& test : page->tests) {
       rows.push_back({shown(test.name), std::string(test.last), shown_span(test.expected),
                       std::to_string(test.runs), std::to_string(test.failures),
                       std::to_string(test.flakes)});
@@ -493,7 +493,7 @@ std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
           std::to_string(worker.failed)};
 }
 
-ExitCode list_workers(Session& session) {
+ExitCode list_workers(CommandContext& session) {
   return show(session, ask(session, task::ListWorkers{}, {"--pool"}),
               [](const task::WorkerPage& page) {
                 std::vector<std::vector<std::string>> rows = {
@@ -503,7 +503,7 @@ ExitCode list_workers(Session& session) {
               });
 }
 
-ExitCode drain_worker(Session& session) {
+ExitCode drain_worker(CommandContext& session) {
   const Arguments& arguments = session.arguments();
   const task::Drain drain = {.worker = arguments.words[0], .undo = arguments.has("--undo")};
   return show(session, ask(session, drain, {"--pool"}), [](const task::DrainResult& response) {
@@ -511,16 +511,17 @@ ExitCode drain_worker(Session& session) {
   });
 }
 
-ExitCode remove_worker(Session& session) {
+ExitCode remove_worker(CommandContext& session) {
   const task::Leave leave = {session.arguments().words[0]};
   return show(session, ask(session, leave, {"--pool"}), [](const task::LeaveResult& response) {
     return "removed; " + std::to_string(response.running) + " tasks run elsewhere\n";
   });
 }
 
-constexpr Flag kPoolOfWorker[] = {kPoolFlag};
-constexpr Flag kPoolOfList[] = {{"--pool", "POOL", "only in this pool"}};
-constexpr Flag kDrainFlags[] = {kPoolFlag, {"--undo", "", "let the worker receive tasks again"}};
+constexpr FlagSpec kPoolOfWorker[] = {kPoolFlag};
+constexpr FlagSpec kPoolOfList[] = {{"--pool", "POOL", "only in this pool"}};
+constexpr FlagSpec kDrainFlags[] = {kPoolFlag,
+                                    {"--undo", "", "let the worker receive tasks again"}};
 
 constexpr Command kWorkersCommands[] = {
     {"ls", "", "List workers with their resources and current load.",
@@ -539,7 +540,7 @@ constexpr Command kWorkersCommands[] = {
 
 std::span<const Command> workers_commands() { return kWorkersCommands; }
 
-ExitCode workers_main(const std::vector<std::string>& words, Io& io) {
+ExitCode workers_main(const std::vector<std::string>& words, ConsoleIo& io) {
   return run_command("workers", "The machines that run tasks ('quorate worker' starts one).",
                      workers_commands(), words, io);
 }

@@ -7,34 +7,34 @@
 #include <string>
 #include <vector>
 
-#include "cli/session.h"
+#include "cli/command_context.h"
 #include "service/task/answers.h"
 
 namespace quorate::cli {
 
 [[nodiscard]] std::span<const Command> runs_commands();
-[[nodiscard]] ExitCode runs_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode runs_main(const std::vector<std::string>& words, ConsoleIo& io);
 [[nodiscard]] std::span<const Command> workers_commands();
-[[nodiscard]] ExitCode workers_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode workers_main(const std::vector<std::string>& words, ConsoleIo& io);
 
 // ---- internal to the folder ---------------------------------------------------------------------
 
-inline constexpr Flag kPoolFlag = {"--pool", "POOL", "the worker pool (default: 'default')"};
+inline constexpr FlagSpec kPoolFlag = {"--pool", "POOL", "the worker pool (default: 'default')"};
 
 // The duration of one long poll while a command waits for a run to end. It is short, so that if the
 // node hangs, the command can switch to another node within --timeout.
 inline constexpr Duration kRunWait = Duration::seconds(5);
 
 // The subcommands of "quorate runs" that deal with the tasks of one run or suite.
-[[nodiscard]] ExitCode run_submit(Session& session);
-[[nodiscard]] ExitCode run_results(Session& session);
-[[nodiscard]] ExitCode run_follow(Session& session);
-[[nodiscard]] ExitCode run_audit(Session& session);
-[[nodiscard]] ExitCode run_tests(Session& session);
+[[nodiscard]] ExitCode run_submit(CommandContext& session);
+[[nodiscard]] ExitCode run_results(CommandContext& session);
+[[nodiscard]] ExitCode run_follow(CommandContext& session);
+[[nodiscard]] ExitCode run_audit(CommandContext& session);
+[[nodiscard]] ExitCode run_tests(CommandContext& session);
 
 // Returns the exit code for the outcome of a run: kRefused unless all tasks have passed.
 [[nodiscard]] ExitCode exit_of_run(service::task::RunOutcome outcome);
 // Formats the counts that are not zero, such as "834 passed, 2 failed".
-[[nodiscard]] std::string describe_counts(const service::task::Counts& counts);
+[[nodiscard]] std::string describe_counts(const service::task::TaskCounts& counts);
 
 }  // namespace quorate::cli

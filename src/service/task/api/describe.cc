@@ -9,15 +9,15 @@ namespace quorate::service {
 
 ServiceInfo describe_task() {
   ServiceInfo info = describe<task::State>();
-  info.live = [](const AnyMachine& machine, Stamp now) -> LiveView {
-    const task::Usage usage = stats_of<task::State>(machine, now);
+  info.live = [](const AnyMachine& machine, Stamp now) -> ConsoleSummary {
+    const task::TaskStats usage = stats_of<task::State>(machine, now);
     return {{{"runs", usage.runs},
              {"running", usage.counts.running},
              {"waiting", usage.counts.waiting + usage.counts.blocked}},
             typed<task::State>(&machine)->lost_workers().count};
   };
   info.incidents = [](const AnyMachine& machine, Stamp) -> std::vector<IncidentCount> {
-    const task::LostWorkers& lost = typed<task::State>(&machine)->lost_workers();
+    const task::LostWorkerStats& lost = typed<task::State>(&machine)->lost_workers();
     return {{.count = lost.count,
              .detail = task::readable(lost.last_name) + " of the pool " +
                        task::readable(lost.last_pool) + " sent no heartbeat within its lease"}};

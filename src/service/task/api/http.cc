@@ -30,14 +30,14 @@ namespace quorate::http {
 using TaskApi = verb::Api<service::task::State>;
 
 // The dependencies of an event stream. They must outlive the server's connections.
-struct RunStreams {
+struct RunStreamDependencies {
   TaskApi& api;
   const env::Clock& clock;
   env::Timer& timer;
 };
 
 // Streams the task changes of a run to the client. Returns an error if the request is invalid.
-[[nodiscard]] Status follow_run(const RunStreams& streams, const Request& request,
+[[nodiscard]] Status follow_run(const RunStreamDependencies& streams, const Request& request,
                                 const Responder& responder);
 
 namespace task = service::task;
@@ -53,10 +53,10 @@ constexpr Duration kPause = Duration::millis(50);
 constexpr size_t kRoomBytes = 256 * 1024;
 
 // Streams the task changes of one run to one HTTP client.
-class RunStream : public std::enable_shared_from_this<RunStream> {
+class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
  public:
-  RunStream(const RunStreams& parts, const task::ListEvents& query, bool events,
-            Responder responder)
+  RunEventStream(const RunStreamDependencies& parts, const task::ListEvents& query, bool events,
+                 Responder responder)
       : parts_(parts),
         run_(query.run),
         pool_(query.pool),
@@ -82,7 +82,7 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
  private:
   void open() {
     stream_ = responder_.stream(head_of_events(events_), [weak = weak_from_this()] {
-      if (const std::shared_ptr<RunStream> self = weak.lock()) {
+      if (const std::shared_ptr<RunEventStream> self = weak.lock()) {
         self->parts_.api.give_up(std::exchange(self->call_, 0));
       }
     });
@@ -156,9 +156,9 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
   std::string json_of(const View& view) const {
     std::string body;
     JsonWriter json(body);
-    JsonSink sink(json, parts_.clock.wall());
+    JsonFieldSink sink(json, parts_.clock.wall());
     json.begin_object();
-    verb::Printable(view).print(sink);
+    verb::AnyAnswerRef(view).print(sink);
     json.end_object();
     return body;
   }
@@ -168,7 +168,7 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
     (void)stream_->write(events_ ? sse_event(type, id, body) : body + "\n");
   }
 
-  const RunStreams parts_;
+  const RunStreamDependencies parts_;
   const std::string run_;
   const std::string pool_;
   task::Sequence after_;
@@ -181,7 +181,8 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
 
 }  // namespace
 
-Status follow_run(const RunStreams& streams, const Request& request, const Responder& responder) {
+Status follow_run(const RunStreamDependencies& streams, const Request& request,
+                  const Responder& responder) {
   const Result<bool> events = wants_events(request);
   RETURN_IF_ERROR(events);
   const Result<bool> only_ends = read_flag(request, "only_ends");
@@ -197,7 +198,7 @@ Status follow_run(const RunStreams& streams, const Request& request, const Respo
     responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
     return Status::success();
   }
-  std::make_shared<RunStream>(streams, query, *events, responder)->start();
+  std::make_shared<RunEventStream>(streams, query, *events, responder)->start();
   return Status::success();
 }
 
@@ -215,7 +216,7 @@ namespace {
 constexpr std::string_view kRun = "tasks";
 constexpr Duration kOldLease = Duration::seconds(60);
 
-struct Done {
+struct TaskDoneRequest {
   std::string_view id = {};
   bool success = true;
   static void fields(auto& self, auto& io) {
@@ -226,12 +227,12 @@ struct Done {
 
 // Returns a callback that responds with {"id": ..., "success": true} or with the error. Clients of
 // the compatibility routes expect no other fields, so the result of the call is discarded.
-auto confirm(const RunStreams& parts, const Responder& responder, std::string id) {
+auto confirm(const RunStreamDependencies& parts, const Responder& responder, std::string id) {
   return [responder, &clock = parts.clock, id = std::move(id)](const auto& answer,
                                                                const AnswerOrigin& origin) {
-    const Done done{id};
+    const TaskDoneRequest done{id};
     if (answer.ok()) {
-      send_answer(verb::Printable(done), origin, clock.wall(), responder);
+      send_answer(verb::AnyAnswerRef(done), origin, clock.wall(), responder);
     } else {
       send_answer(answer.status(), origin, clock.wall(), responder);
     }
@@ -261,7 +262,7 @@ std::vector<std::string_view> texts_of(const json::value* list) {
   return texts;
 }
 
-Status register_worker(const RunStreams& parts, const Request& request,
+Status register_worker(const RunStreamDependencies& parts, const Request& request,
                        const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
@@ -277,7 +278,8 @@ Status register_worker(const RunStreams& parts, const Request& request,
   return Status::success();
 }
 
-Status update_worker(const RunStreams& parts, const Request& request, const Responder& responder) {
+Status update_worker(const RunStreamDependencies& parts, const Request& request,
+                     const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
   const Result<json::object> body = parse_object(request.body);
@@ -290,7 +292,8 @@ Status update_worker(const RunStreams& parts, const Request& request, const Resp
 }
 
 // The task's id serves as the default idempotency key, so a retried request adds no second task.
-Status submit_task(const RunStreams& parts, const Request& request, const Responder& responder) {
+Status submit_task(const RunStreamDependencies& parts, const Request& request,
+                   const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
   const Result<json::object> body = parse_object(request.body);
@@ -302,7 +305,8 @@ Status submit_task(const RunStreams& parts, const Request& request, const Respon
   if (needs != nullptr && needs->is_object()) {
     labels = needs->get_object().if_contains("capabilities");
   }
-  const state::CommandKey key = call->key.none() ? state::CommandKey::of("task " + *id) : call->key;
+  const state::IdempotencyKey key =
+      call->key.none() ? state::IdempotencyKey::of("task " + *id) : call->key;
   parts.api.call(
       task::Submit{.run = kRun,
                    .tasks = {{.name = *id, .payload = request.body, .labels = texts_of(labels)}}},
@@ -311,7 +315,8 @@ Status submit_task(const RunStreams& parts, const Request& request, const Respon
   return Status::success();
 }
 
-Status list_tasks(const RunStreams& parts, const Request& request, const Responder& responder) {
+Status list_tasks(const RunStreamDependencies& parts, const Request& request,
+                  const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
   parts.api.call(task::ListResults{.run = kRun}, {.timeout = call->timeout, .caller = call->caller},
@@ -319,9 +324,9 @@ Status list_tasks(const RunStreams& parts, const Request& request, const Respond
                                                    const AnswerOrigin& origin) {
                    const bool is_new = !answer.ok() && answer.status().code() == Code::kNotFound;
                    const task::TaskPage none;
-                   Result<verb::Printable> page = verb::Printable(none);
+                   Result<verb::AnyAnswerRef> page = verb::AnyAnswerRef(none);
                    if (answer.ok()) {
-                     page = verb::Printable(*answer);
+                     page = verb::AnyAnswerRef(*answer);
                    } else if (!is_new) {
                      page = answer.status();
                    }
@@ -332,22 +337,23 @@ Status list_tasks(const RunStreams& parts, const Request& request, const Respond
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr Parameter kOld[] = {kTimeoutParameter};
-constexpr Parameter kFollow[] = {
-    {"run", ParameterIn::kPath, "string", "Name of the run, which the client chooses."},
-    {"pool", ParameterIn::kQuery, "string", "Name of the worker pool (default: 'default')."},
-    {"after", ParameterIn::kQuery, "integer",
+constexpr ParameterDoc kOld[] = {kTimeoutParameter};
+constexpr ParameterDoc kFollow[] = {
+    {"run", ParameterLocation::kPath, "string", "Name of the run, which the client chooses."},
+    {"pool", ParameterLocation::kQuery, "string", "Name of the worker pool (default: 'default')."},
+    {"after", ParameterLocation::kQuery, "integer",
      "The last sequence number that was received (default: 0). Alternative: the header "
      "Last-Event-ID."},
-    {"only_ends", ParameterIn::kQuery, "boolean", "Only tasks that have ended (default: false)."},
-    {"format", ParameterIn::kQuery, "string",
+    {"only_ends", ParameterLocation::kQuery, "boolean",
+     "Only tasks that have ended (default: false)."},
+    {"format", ParameterLocation::kQuery, "string",
      "'events' (server-sent events) or 'lines' (JSON lines). The default is 'lines', unless the "
      "Accept header asks for events."}};
 
 constexpr std::string_view kGroup = "Runs and workers";
 constexpr std::string_view kConfirmed = R"({"id":"worker-1","success":true})";
 
-constexpr RouteDefinition<const RunStreams> kRows[] = {
+constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
     {streaming({Method::kGet, "/v1/runs/{run...}/follow", kGroup,
                 "Follow a run: stream each change of a task as it happens, and finally the result "
                 "of the run.",
@@ -375,8 +381,8 @@ constexpr RouteDefinition<const RunStreams> kRows[] = {
 
 void bind_task(const ServiceDependencies& parts, Router& router) {
   add_routes(kRows,
-             std::make_shared<const RunStreams>(
-                 RunStreams{verb::api_of<task::State>(parts.services), parts.clock, parts.timer}),
+             std::make_shared<const RunStreamDependencies>(RunStreamDependencies{
+                 verb::api_of<task::State>(parts.services), parts.clock, parts.timer}),
              router);
 }
 

@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "resp/protocol/argument_source.h"
+#include "resp/protocol/argument_field_source.h"
 #include "resp/reply_target.h"
 #include "resp/verb_rows.h"
 #include "service/task/state.h"
@@ -75,7 +75,7 @@ void call(Client& client, ReplyTicket ticket, const Verb& verb, Write write_repl
       [place = place_of(client, ticket), write_reply](const Result<typename Verb::Answer>& answer,
                                                       const state::AnswerOrigin& origin) {
         place.report_if_timed_out(answer, origin, RequestKind::kService);
-        place.finish([&](Reply& reply) {
+        place.finish([&](ReplyWriter& reply) {
           if (answer.ok()) {
             write_reply(*answer, reply);
           } else {
@@ -92,7 +92,7 @@ void start_submit(Client& client, Arguments arguments, ReplyTicket ticket) {
     return place_of(client, ticket).fail(status);
   }
   words.submit.tasks = {words.item};
-  call(client, ticket, words.submit, [](const task::SubmitResult& submitted, Reply& reply) {
+  call(client, ticket, words.submit, [](const task::SubmitResult& submitted, ReplyWriter& reply) {
     reply.integer(static_cast<int64_t>(submitted.first));
   });
 }
@@ -106,9 +106,9 @@ void start_report(Client& client, Arguments arguments, ReplyTicket ticket) {
     return place_of(client, ticket).fail(status);
   }
   const task::Report report{words.pool, {words.result}};
-  call(client, ticket, report, [](const task::ReportResult& reported, Reply& reply) {
-    reply.bulk(
-        verb::kNamesOf<task::Disposition>[static_cast<size_t>(reported.dispositions.front())]);
+  call(client, ticket, report, [](const task::ReportResult& reported, ReplyWriter& reply) {
+    reply.bulk(verb::kNamesOf<task::ResultDisposition>[static_cast<size_t>(
+        reported.dispositions.front())]);
   });
 }
 
@@ -118,9 +118,10 @@ void start_register(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (const Status status = read_words(arguments.subspan(1), words); !status.ok()) {
     return place_of(client, ticket).fail(status);
   }
-  call(client, ticket, words.worker, [](const task::RegisterResult& registered, Reply& reply) {
-    reply.integer(static_cast<int64_t>(registered.instance.value()));
-  });
+  call(client, ticket, words.worker,
+       [](const task::RegisterResult& registered, ReplyWriter& reply) {
+         reply.integer(static_cast<int64_t>(registered.instance.value()));
+       });
 }
 
 constexpr std::string_view kSince = "7.0.15";

@@ -1,0 +1,561 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bench/common/queue_protocol.h"
+
+#include <sys/socket.h>
+#include <sys/time.h>
+
+#include <algorithm>
+#include <array>
+#include <charconv>
+#include <cstdlib>
+
+#include "bench/common/http.h"
+#include "bench/common/link.h"
+
+namespace quorate::bench {
+namespace {
+
+constexpr std::string_view kMark = "m=";
+constexpr size_t kNumberDigits = 12;
+constexpr std::string_view kRespLineEnd = "\r\n";
+// Long-poll timeout: longer than any pause in a bench, and below the servers' limits.
+constexpr std::string_view kWaitSecondsWord = "20";
+constexpr std::string_view kWaitWord = "20000";
+
+uint64_t number_at(std::string_view text) {
+  uint64_t number = 0;
+  (void)std::from_chars(text.data(), text.data() + text.size(), number);
+  return number;
+}
+
+class HttpQueueProtocol final : public QueueProtocol {
+ public:
+  using QueueProtocol::QueueProtocol;
+
+  void send(std::string_view queue, const MessageRange& batch, bool names,
+            std::string& out) override {
+    std::string body;
+    add_body(batch.first, body);
+    post(std::string(queue) + "/messages" +
+             (names ? "?id=" + std::to_string(batch.first) : std::string()),
+         body, out);
+  }
+  void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) override {
+    post(std::string(queue) + "/consume",
+         R"({"limit":)" + std::to_string(consume.limit) + R"(,"lease":")" +
+             std::to_string(consume.lease_seconds) + R"(s","wait":")" +
+             std::string(kWaitSecondsWord) + R"(s"})",
+         out);
+  }
+  void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
+                   std::string& out) override {
+    std::string body = R"({"receipts":[)";
+    for (const ReceivedMessage& message : taken) {
+      body += (&message == taken.data() ? "\"" : ",\"") + message.receipt + "\"";
+    }
+    post(std::string(queue) + "/ack", body + "]}", out);
+  }
+
+  [[nodiscard]] size_t whole(RequestKind, std::string_view heard) override {
+    return http_size(heard);
+  }
+
+  [[nodiscard]] bool is_good(std::string_view answer) const override {
+    return answer.starts_with("HTTP/1.1 2");
+  }
+  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
+    constexpr std::string_view kReceipt = R"("receipt":")";
+    std::vector<ReceivedMessage> all;
+    for (size_t at = answer.find(kReceipt); at != std::string_view::npos;
+         at = answer.find(kReceipt, at + bytes_)) {
+      at += kReceipt.size();
+      all.push_back({std::string(answer.substr(at, answer.find('"', at) - at)),
+                     number_in(answer.substr(at))});
+    }
+    return all;
+  }
+  [[nodiscard]] bool pipelines() const override { return false; }
+
+ private:
+  static void post(const std::string& path, std::string_view body, std::string& out) {
+    out += http_request("POST", "/v1/queues/" + path, body);
+  }
+};
+
+class RespQueueProtocol final : public QueueProtocol {
+ public:
+  using QueueProtocol::QueueProtocol;
+
+  void send(std::string_view queue, const MessageRange& batch, bool names,
+            std::string& out) override {
+    begin(batch.count == 1 ? "QUEUE.PRODUCE" : "QUEUE.PRODUCEMANY", queue,
+          batch.count + (names ? 2 : 0), out);
+    for (uint32_t n = 0; n < batch.count; ++n) {
+      out += "$" + std::to_string(bytes_) + "\r\n";
+      add_body(batch.first + n, out);
+      out += kRespLineEnd;
+    }
+    if (names) {
+      out += bulk("ID") + bulk(std::to_string(batch.first));
+    }
+  }
+  void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) override {
+    begin("QUEUE.CONSUME", queue, 6, out);
+    out += bulk("COUNT") + bulk(std::to_string(consume.limit)) + bulk("LEASE") +
+           bulk(std::to_string(consume.lease_seconds * 1'000)) + bulk("WAIT") + bulk(kWaitWord);
+  }
+  void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
+                   std::string& out) override {
+    begin("QUEUE.ACK", queue, taken.size(), out);
+    for (const ReceivedMessage& message : taken) {
+      out += bulk(message.receipt);
+    }
+  }
+
+  [[nodiscard]] size_t whole(RequestKind, std::string_view heard) override {
+    return resp_size(heard);
+  }
+  [[nodiscard]] bool is_good(std::string_view answer) const override { return answer[0] != '-'; }
+  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
+    constexpr std::string_view kReceipt = "\r\nreceipt\r\n$";
+    std::vector<ReceivedMessage> all;
+    for (size_t at = answer.find(kReceipt); at != std::string_view::npos;
+         at = answer.find(kReceipt, at + bytes_)) {
+      at += kReceipt.size();
+      const uint64_t size = number_at(answer.substr(at));
+      at = answer.find(kRespLineEnd, at) + kRespLineEnd.size();
+      all.push_back({std::string(answer.substr(at, size)), number_in(answer.substr(at))});
+    }
+    return all;
+  }
+  [[nodiscard]] bool pipelines() const override { return true; }
+
+ private:
+  static void begin(std::string_view command, std::string_view queue, size_t more,
+                    std::string& out) {
+    out += "*" + std::to_string(2 + more) + "\r\n" + bulk(command) + bulk(queue);
+  }
+};
+
+}  // namespace
+
+void QueueProtocol::add_body(uint64_t number, std::string& out) const {
+  const std::string digits = std::to_string(number);
+  const size_t begin = out.size();
+  out += kMark;
+  out.append(kNumberDigits - std::min(kNumberDigits, digits.size()), '0');
+  out += digits;
+  out.append(bytes_ - std::min(bytes_, out.size() - begin), 'x');
+}
+
+uint64_t QueueProtocol::number_in(std::string_view text) {
+  const size_t at = text.find(kMark);
+  if (at == std::string_view::npos) {
+    return UINT64_MAX;
+  }
+  return number_at(text.substr(at + kMark.size()));
+}
+
+std::unique_ptr<QueueProtocol> http_wire(size_t bytes) {
+  return std::make_unique<HttpQueueProtocol>(bytes);
+}
+std::unique_ptr<QueueProtocol> resp_wire(size_t bytes) {
+  return std::make_unique<RespQueueProtocol>(bytes);
+}
+
+// The subset of AMQP 0-9-1 that is needed to benchmark RabbitMQ's quorum queues. Numbers are
+// big-endian.
+//
+//   frame   = type u8, channel u16, size u32, payload, 0xCE
+//   method  = class u16, method u16, arguments          (type 1)
+//   header  = class u16, 0 u16, size of the body u64, flags u16, properties       (type 2)
+namespace {
+
+constexpr size_t kHeadBytes = 7;
+constexpr char kMethodFrame = 1;
+constexpr char kHeaderFrame = 2;
+constexpr char kBodyFrame = 3;
+constexpr char kFrameEnd = '\xCE';
+
+// Each AMQP method is identified by its class id in the upper 16 bits and its method id in the
+// lower.
+constexpr uint64_t kStart = 10 << 16 | 10;
+constexpr uint64_t kStartOk = 10 << 16 | 11;
+constexpr uint64_t kTune = 10 << 16 | 30;
+constexpr uint64_t kTuneOk = 10 << 16 | 31;
+constexpr uint64_t kOpen = 10 << 16 | 40;
+constexpr uint64_t kOpenOk = 10 << 16 | 41;
+constexpr uint64_t kChannelOpen = 20 << 16 | 10;
+constexpr uint64_t kChannelOpenOk = 20 << 16 | 11;
+constexpr uint64_t kDeclare = 50 << 16 | 10;
+constexpr uint64_t kDeclareOk = 50 << 16 | 11;
+constexpr uint64_t kQos = 60 << 16 | 10;
+constexpr uint64_t kQosOk = 60 << 16 | 11;
+constexpr uint64_t kConsume = 60 << 16 | 20;
+constexpr uint64_t kConsumeOk = 60 << 16 | 21;
+constexpr uint64_t kPublish = 60 << 16 | 40;
+constexpr uint64_t kDeliver = 60 << 16 | 60;
+constexpr uint64_t kAck = 60 << 16 | 80;
+constexpr uint64_t kConfirm = 85 << 16 | 10;
+constexpr uint64_t kConfirmOk = 85 << 16 | 11;
+
+std::string big_endian(uint64_t value, size_t bytes) {
+  std::string text(bytes, '\0');
+  for (size_t at = bytes; at > 0; value >>= 8) {
+    text[--at] = static_cast<char>(value & 0xFF);
+  }
+  return text;
+}
+uint64_t read_number(std::string_view text, size_t at, size_t bytes) {
+  uint64_t value = 0;
+  for (const char byte : text.substr(std::min(at, text.size()), bytes)) {
+    value = value << 8 | static_cast<uint8_t>(byte);
+  }
+  return value;
+}
+std::string short_text(std::string_view text) {
+  return big_endian(text.size(), 1) + std::string(text);
+}
+std::string long_text(std::string_view text) {
+  return big_endian(text.size(), 4) + std::string(text);
+}
+
+void add_frame(char type, uint16_t channel, std::string_view payload, std::string& out) {
+  out += type;
+  out += big_endian(channel, 2) + big_endian(payload.size(), 4);
+  out += payload;
+  out += kFrameEnd;
+}
+std::string method(uint16_t channel, uint64_t what, const std::string& arguments) {
+  std::string frame;
+  add_frame(kMethodFrame, channel, big_endian(what, 4) + arguments, frame);
+  return frame;
+}
+
+struct AmqpFrame {
+  char type = 0;
+  std::string_view payload = {};
+  size_t size = 0;  // zero if the frame is incomplete
+  [[nodiscard]] bool is(uint64_t what) const {
+    return type == kMethodFrame && read_number(payload, 0, 4) == what;
+  }
+};
+AmqpFrame frame_at(std::string_view text) {
+  const size_t size = kHeadBytes + read_number(text, 3, 4) + 1;
+  if (text.size() < kHeadBytes || text.size() < size) {
+    return AmqpFrame();
+  }
+  return AmqpFrame{text[0], text.substr(kHeadBytes, size - kHeadBytes - 1), size};
+}
+
+class AmqpQueueProtocol final : public QueueProtocol {
+ public:
+  using QueueProtocol::QueueProtocol;
+
+  bool open(int descriptor, const OpenOptions& opening) override {
+    sent_ = 0;
+    const std::string none(4, '\0');  // an empty table
+    const std::string declared = big_endian(0, 2) + short_text(opening.queue) + big_endian(2, 1) +
+                                 long_text(short_text("x-queue-type") + "S" + long_text("quorum"));
+    const bool is_open =
+        send_all(descriptor, std::string_view("AMQP\0\0\x09\x01", 8)) &&
+        read_response(descriptor, kStart) &&
+        ask(descriptor, kTune,
+            method(0, kStartOk,
+                   none + short_text("PLAIN") + long_text(std::string_view("\0guest\0guest", 12)) +
+                       short_text("en_US"))) &&
+        ask(descriptor, kOpenOk,
+            method(0, kTuneOk, big_endian(2'047, 2) + big_endian(131'072, 4) + big_endian(0, 2)) +
+                method(0, kOpen, short_text("/") + short_text("") + big_endian(0, 1))) &&
+        ask(descriptor, kChannelOpenOk, method(1, kChannelOpen, short_text(""))) &&
+        ask(descriptor, kDeclareOk, method(1, kDeclare, declared));
+    if (!is_open || opening.produces) {
+      return is_open && ask(descriptor, kConfirmOk, method(1, kConfirm, big_endian(0, 1)));
+    }
+    return ask(descriptor, kQosOk,
+               method(1, kQos,
+                      big_endian(0, 4) + big_endian(opening.limit, 2) + big_endian(0, 1))) &&
+           ask(descriptor, kConsumeOk,
+               method(1, kConsume,
+                      big_endian(0, 2) + short_text(opening.queue) + short_text("") +
+                          big_endian(0, 1) + none));
+  }
+
+  void send(std::string_view queue, const MessageRange& batch, bool, std::string& out) override {
+    constexpr uint64_t kHasDeliveryMode = 0x1000;
+    constexpr uint64_t kPersistent = 2;
+    const std::string publish = method(
+        1, kPublish, big_endian(0, 2) + short_text("") + short_text(queue) + big_endian(0, 1));
+    const std::string header = big_endian(60, 2) + big_endian(0, 2) + big_endian(bytes_, 8) +
+                               big_endian(kHasDeliveryMode, 2) + big_endian(kPersistent, 1);
+    std::string body;
+    for (uint32_t n = 0; n < batch.count; ++n) {
+      out += publish;
+      add_frame(kHeaderFrame, 1, header, out);
+      body.clear();
+      add_body(batch.first + n, body);
+      add_frame(kBodyFrame, 1, body, out);
+    }
+    first_ = sent_ + 1;
+    sent_ += batch.count;
+  }
+  // An AMQP broker pushes messages to its consumers, so there is no request to send.
+  void consume(std::string_view, const ReceiveRequest&, std::string&) override {}
+  void acknowledge(std::string_view, const std::vector<ReceivedMessage>& taken,
+                   std::string& out) override {
+    constexpr uint64_t kAllBefore = 1;
+    out += method(1, kAck, taken.back().receipt + big_endian(kAllBefore, 1));
+  }
+
+  size_t whole(RequestKind asked, std::string_view heard) override {
+    if (asked == RequestKind::kSend) {
+      return confirmed(heard);
+    }
+    return delivered(heard);
+  }
+  [[nodiscard]] bool is_good(std::string_view answer) const override {
+    const AmqpFrame first = frame_at(answer);
+    return first.is(kAck) || first.is(kDeliver);
+  }
+  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
+    std::vector<ReceivedMessage> all;
+    for (AmqpFrame frame = frame_at(answer); frame.size > 0; frame = frame_at(answer)) {
+      if (frame.is(kDeliver)) {
+        const size_t tag = 5 + read_number(frame.payload, 4, 1);  // offset of the delivery tag
+        all.push_back({std::string(frame.payload.substr(tag, 8)), UINT64_MAX});
+      } else if (frame.type == kBodyFrame && !all.empty()) {
+        all.back().number = number_in(frame.payload);
+      }
+      answer.remove_prefix(frame.size);
+    }
+    return all;
+  }
+  [[nodiscard]] bool pipelines() const override { return true; }
+  [[nodiscard]] bool answers_settle() const override { return false; }
+
+ private:
+  // Reads exactly one frame, and returns true if it carries the AMQP method whose id is `what`.
+  static bool read_response(int descriptor, uint64_t what) {
+    std::string frame(kHeadBytes, '\0');
+    if (recv(descriptor, frame.data(), kHeadBytes, MSG_WAITALL) != kHeadBytes) {
+      return false;
+    }
+    const size_t rest = read_number(frame, 3, 4) + 1;
+    frame.resize(kHeadBytes + rest);
+    return recv(descriptor, frame.data() + kHeadBytes, rest, MSG_WAITALL) ==
+               static_cast<ssize_t>(rest) &&
+           frame_at(frame).is(what);
+  }
+  static bool ask(int descriptor, uint64_t answer, const std::string& frames) {
+    return send_all(descriptor, frames) && read_response(descriptor, answer);
+  }
+
+  // Returns the size in bytes of the publisher confirms for the last batch, or 0 if some are still
+  // missing. They arrive in any order, and each confirms one message or all messages up to its tag.
+  [[nodiscard]] size_t confirmed(std::string_view heard) const {
+    std::vector<bool> is_there(sent_ - first_ + 1);
+    size_t size = 0;
+    for (AmqpFrame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
+      size += frame.size;
+      if (!frame.is(kAck)) {
+        return size;  // an unexpected frame, which is_good() will reject
+      }
+      const uint64_t tag = read_number(frame.payload, 4, 8);
+      const bool all_before = read_number(frame.payload, 12, 1) != 0;
+      for (uint64_t each = all_before ? first_ : tag; each >= first_ && each <= tag; ++each) {
+        is_there[each - first_] = true;
+      }
+      if (std::all_of(is_there.begin(), is_there.end(), [](bool there) { return there; })) {
+        return size;
+      }
+    }
+    return 0;
+  }
+  // Returns the size of the complete deliveries at the front of `heard`, or 0 if there is none.
+  [[nodiscard]] size_t delivered(std::string_view heard) const {
+    size_t size = 0;
+    size_t whole = 0;
+    for (AmqpFrame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
+      size += frame.size;
+      if (frame.type == kBodyFrame || (frame.type == kMethodFrame && !frame.is(kDeliver))) {
+        whole = size;
+      }
+    }
+    return whole;
+  }
+
+  uint64_t first_ = 0;  // delivery tags of the last batch: first_..sent_
+  uint64_t sent_ = 0;
+};
+
+}  // namespace
+
+std::unique_ptr<QueueProtocol> amqp_wire(size_t bytes) {
+  return std::make_unique<AmqpQueueProtocol>(bytes);
+}
+
+// The subset of the NATS protocol that is needed to benchmark JetStream. A request is a message
+// with a reply subject.
+//
+//   client  PUB subject [reply] size\r\nbody\r\n
+//   server  MSG subject sid [reply] size\r\nbody\r\n, HMSG ... size-of-headers size\r\n...
+namespace {
+
+constexpr std::string_view kNatsLineEnd = "\r\n";
+constexpr std::string_view kConsumer = "bench";
+constexpr const char* kWaitNanos = "20000000000";
+
+std::string publish(const std::string& subject, std::string_view reply, std::string_view body) {
+  std::string text = "PUB " + subject + " ";
+  text.append(reply).append(reply.empty() ? "" : " ");
+  return text.append(std::to_string(body.size()))
+      .append(kNatsLineEnd)
+      .append(body)
+      .append(kNatsLineEnd);
+}
+
+struct NatsFrame {
+  std::string_view head = {};
+  std::string_view body = {};
+  size_t size = 0;  // zero if the event is incomplete
+  [[nodiscard]] bool is_message() const { return head.starts_with("MSG "); }
+};
+NatsFrame event_at(std::string_view text) {
+  const size_t end = text.find(kNatsLineEnd);
+  if (end == std::string_view::npos) {
+    return {};
+  }
+  NatsFrame event{text.substr(0, end), {}, end + kNatsLineEnd.size()};
+  if (event.head.starts_with("MSG ") || event.head.starts_with("HMSG ")) {
+    size_t size = 0;
+    const size_t last = event.head.rfind(' ') + 1;
+    (void)std::from_chars(event.head.data() + last, event.head.data() + end, size);
+    if (text.size() < event.size + size + kNatsLineEnd.size()) {
+      return {};
+    }
+    event.body = text.substr(event.size, size);
+    event.size += size + kNatsLineEnd.size();
+  }
+  return event;
+}
+
+class NatsQueueProtocol final : public QueueProtocol {
+ public:
+  using QueueProtocol::QueueProtocol;
+
+  bool open(int descriptor, const OpenOptions& opening) override {
+    // The servers do not answer at all until they have a leader for JetStream.
+    constexpr timeval kNatsTimeout = {2, 0};
+    (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kNatsTimeout, sizeof(kNatsTimeout));
+    asked_ = 0;
+    const std::string queue(opening.queue);
+    inbox_ = "_INBOX." + queue + "." + std::to_string(descriptor) + "." +
+             std::to_string(reinterpret_cast<uintptr_t>(this));
+    const std::string hello = R"(CONNECT {"verbose":false,"pedantic":false,"lang":"c",)"
+                              R"("version":"1","protocol":1,"headers":true})"
+                              "\r\nPING\r\nSUB " +
+                              inbox_ + " 1\r\n";
+    const std::string stream = R"({"name":")" + queue + R"(","subjects":[")" + queue +
+                               R"("],"storage":"file","num_replicas":3,"retention":"workqueue"})";
+    const std::string consumer =
+        R"({"stream_name":")" + queue + R"(","config":{"durable_name":")" + std::string(kConsumer) +
+        R"(","ack_policy":"explicit","deliver_policy":"all","ack_wait":30000000000,)"
+        R"("max_ack_pending":100000}})";
+    return send_all(descriptor, hello) && read_response(descriptor, "PONG") &&
+           ask(descriptor, "$JS.API.STREAM.CREATE." + queue, stream) &&
+           ask(descriptor,
+               "$JS.API.CONSUMER.DURABLE.CREATE." + queue + "." + std::string(kConsumer), consumer);
+  }
+
+  void send(std::string_view queue, const MessageRange& batch, bool, std::string& out) override {
+    std::string body;
+    for (uint32_t n = 0; n < batch.count; ++n) {
+      body.clear();
+      add_body(batch.first + n, body);
+      out += publish(std::string(queue), inbox_, body);
+    }
+    sent_ = batch.count;
+  }
+  // A JetStream pull request stays open until it has delivered all the messages that it asked for,
+  // or expires. A new request is sent only when the previous one has ended.
+  void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) override {
+    if (asked_ == 0) {
+      asked_ = consume.limit;
+      out += publish(
+          "$JS.API.CONSUMER.MSG.NEXT." + std::string(queue) + "." + std::string(kConsumer), inbox_,
+          R"({"batch":)" + std::to_string(consume.limit) + R"(,"expires":)" + kWaitNanos + "}");
+    }
+  }
+  void acknowledge(std::string_view, const std::vector<ReceivedMessage>& taken,
+                   std::string& out) override {
+    for (const ReceivedMessage& message : taken) {
+      out += publish(message.receipt, "", "");
+    }
+  }
+
+  size_t whole(RequestKind asked, std::string_view heard) override {
+    size_t size = 0;
+    uint32_t count = 0;
+    bool has_ended = false;  // the pull request has expired
+    const uint32_t max = asked == RequestKind::kSend ? sent_ : UINT32_MAX;
+    for (NatsFrame event = event_at(heard); event.size > 0 && count < max;
+         event = event_at(heard.substr(size))) {
+      size += event.size;
+      if (event.is_message()) {
+        ++count;
+      }
+      has_ended = has_ended || event.head.starts_with("HMSG ");
+    }
+    if (asked == RequestKind::kSend) {
+      return count == max ? size : 0;
+    }
+    asked_ = has_ended ? 0 : asked_ - std::min(asked_, count);
+    return count > 0 || has_ended ? size : 0;
+  }
+  [[nodiscard]] bool is_good(std::string_view answer) const override {
+    return answer.find("\"error\"") == std::string_view::npos && !answer.starts_with("-ERR");
+  }
+  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
+    std::vector<ReceivedMessage> all;
+    for (NatsFrame event = event_at(answer); event.size > 0; event = event_at(answer)) {
+      if (event.is_message()) {  // the head is "MSG subject sid reply size"; acks go to `reply`
+        const size_t end = event.head.rfind(' ');
+        const size_t begin = event.head.rfind(' ', end - 1) + 1;
+        all.push_back({std::string(event.head.substr(begin, end - begin)), number_in(event.body)});
+      }
+      answer.remove_prefix(event.size);
+    }
+    return all;
+  }
+  [[nodiscard]] bool pipelines() const override { return true; }
+  [[nodiscard]] bool answers_settle() const override { return false; }
+
+ private:
+  // Reads from the socket until `text` has arrived. Use it only during the handshake: it discards
+  // everything that it reads, so it would lose messages later on.
+  static bool read_response(int descriptor, std::string_view text) {
+    std::string heard;
+    while (heard.find(text) == std::string::npos || !heard.ends_with(kNatsLineEnd)) {
+      if (!read_more(descriptor, heard)) {
+        return false;
+      }
+    }
+    return heard.find("\"error\"") == std::string::npos;
+  }
+  bool ask(int descriptor, const std::string& subject, const std::string& body) const {
+    return send_all(descriptor, publish(subject, inbox_, body)) &&
+           read_response(descriptor, "io.nats.jetstream.api");
+  }
+
+  std::string inbox_;
+  uint32_t sent_ = 0;   // messages in the last batch
+  uint32_t asked_ = 0;  // messages outstanding for the last pull request
+};
+
+}  // namespace
+
+std::unique_ptr<QueueProtocol> nats_wire(size_t bytes) {
+  return std::make_unique<NatsQueueProtocol>(bytes);
+}
+
+}  // namespace quorate::bench

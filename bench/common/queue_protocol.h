@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+// QueueProtocol: encodes the requests and decodes the responses of one queue client. There is one
+// subclass per protocol, so that the same workload can run against all compared servers.
+//
+// Each message starts with its number, so that the workload can detect losses and duplicates.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace quorate::bench {
+
+struct MessageRange {
+  uint64_t first = 0;  // number of its first message
+  uint32_t count = 1;
+};
+
+struct ReceiveRequest {
+  uint32_t limit = 1;
+  uint32_t lease_seconds = 30;
+};
+
+struct ReceivedMessage {
+  std::string receipt;
+  uint64_t number = 0;
+};
+
+enum class RequestKind : uint8_t { kSend, kTake, kSettle };
+
+class QueueProtocol {
+ public:
+  // `bytes` is the size of each message.
+  explicit QueueProtocol(size_t bytes) : bytes_(bytes) {}
+  virtual ~QueueProtocol() = default;
+  QueueProtocol(const QueueProtocol&) = delete;
+  QueueProtocol& operator=(const QueueProtocol&) = delete;
+
+  struct OpenOptions {
+    std::string_view queue;  // must not need escaping
+    bool produces = false;
+    uint32_t limit = 1;  // maximum number of messages per consume
+  };
+  // Performs the protocol's handshake on a new connection, and blocks until it is done. Returns
+  // false if the server does not respond as expected.
+  [[nodiscard]] virtual bool open(int descriptor, const OpenOptions& opening) {
+    (void)descriptor, (void)opening;
+    return true;
+  }
+
+  // The next three functions append a request to `out`. If `names` is true, send() gives the
+  // messages deduplication IDs, in the protocols that implement this (HTTP and RESP).
+  virtual void send(std::string_view queue, const MessageRange& batch, bool names,
+                    std::string& out) = 0;
+  virtual void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) = 0;
+  virtual void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
+                           std::string& out) = 0;
+
+  // Returns the size of the response at the front of `heard`, or zero if it is incomplete.
+  [[nodiscard]] virtual size_t whole(RequestKind asked, std::string_view heard) = 0;
+  [[nodiscard]] virtual bool is_good(std::string_view answer) const = 0;
+  // Returns the messages in a response to consume().
+  [[nodiscard]] virtual std::vector<ReceivedMessage> taken(std::string_view answer) const = 0;
+  // True if a client may send the next request before the previous response has arrived.
+  [[nodiscard]] virtual bool pipelines() const = 0;
+  // Returns false if the server sends no response to an acknowledgement. The workload then counts a
+  // message as acknowledged as soon as it sends the request.
+  [[nodiscard]] virtual bool answers_settle() const { return true; }
+
+ protected:
+  void add_body(uint64_t number, std::string& out) const;
+  // Each message body starts with "m=" and the message's number. Returns the first such number in
+  // `text`, or UINT64_MAX if there is none.
+  [[nodiscard]] static uint64_t number_in(std::string_view text);
+
+  const size_t bytes_;
+};
+
+using QueueProtocolFactory = std::function<std::unique_ptr<QueueProtocol>()>;
+[[nodiscard]] std::unique_ptr<QueueProtocol> http_wire(size_t bytes);
+[[nodiscard]] std::unique_ptr<QueueProtocol> resp_wire(size_t bytes);
+// RabbitMQ: quorum queues, whose messages are confirmed when they are on the disks of a majority.
+[[nodiscard]] std::unique_ptr<QueueProtocol> amqp_wire(size_t bytes);
+// NATS JetStream: one stream with three replicas for each queue.
+[[nodiscard]] std::unique_ptr<QueueProtocol> nats_wire(size_t bytes);
+
+}  // namespace quorate::bench

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+// ExternalToolMonitor: monitors an external test tool that runs many tests in one command. A
+// ReportReader for that tool extracts the result of each test. The command's exit status is
+// reported separately.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <string>
+
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/monitor.h"
+
+namespace quorate::runner {
+
+class ExternalToolMonitor : public ProcessMonitor {
+ public:
+  // Starts the command. If its arguments contain the placeholder kReportFile, the temporary path
+  // `report_path` replaces it.
+  [[nodiscard]] static Result<std::unique_ptr<ProcessMonitor>> start(ChildOptions child,
+                                                                     const TestProcessSpec& process,
+                                                                     const std::string& report_path,
+                                                                     OnEvent on_event, Instant now);
+  ~ExternalToolMonitor() override;
+
+  void end(ProcessExit ending, Instant now) override;
+
+ private:
+  // A fingerprint of a report file, taken before and after the command to detect whether the
+  // command wrote the file. The contents alone are not enough, because a new report may equal the
+  // old one. Timestamps alone are not enough, because `touch` changes them.
+  struct FileFingerprint {
+    std::array<int64_t, 3> identity = {};  // inode number and birth time
+    std::array<int64_t, 2> changed = {};   // ctime, which programs cannot set
+    size_t contents = 0;                   // a hash
+  };
+  using Files = std::map<std::string, FileFingerprint>;  // by path
+
+  ExternalToolMonitor(Child child, OnEvent on_event, TestProcessSpec process, Instant now);
+
+  [[nodiscard]] static Files find_reports(const TestProcessSpec& process,
+                                          const std::string& report_path);
+  void take_output(std::string_view bytes, Instant now) override;
+  void take_errors(std::string_view bytes, Instant now) override;
+  void take_line();
+  void take_result(std::string name, AttemptReport report);
+  [[nodiscard]] Status read_reports();
+
+  const TestProcessSpec process_;
+  const Instant began_;
+  Instant now_;
+  bool is_tool_ = false;  // an adapter built the command, not the user
+  std::string report_path_;
+  Files old_reports_;
+  std::unique_ptr<ReportReader> reader_;
+  std::string line_;
+  // The command's output, except for the machine-readable lines that reader_ has consumed.
+  TruncatedOutput output_;
+  std::map<std::string, uint32_t> counts_;  // number of results per name
+};
+
+}  // namespace quorate::runner

@@ -1,0 +1,388 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/assigned_batch.h"
+
+#include <algorithm>
+#include <map>
+#include <utility>
+
+#include "programs/runner/plan/run_verdict.h"
+#include "programs/runner/plan/verdict.h"
+#include "programs/worker/result_text.h"
+
+namespace quorate::worker {
+
+using runner::AttemptReport;
+using runner::Outcome;
+using runner::TestResultRecord;
+using runner::TestSpec;
+
+AssignedBatch::AssignedBatch(const RunPayload& shared, std::vector<Lease> leases,
+                             const std::vector<std::string>& environment)
+    : shared_(shared), environment_(environment), batch_(runner::batch_of(leases.front().attempt)) {
+  for (Lease& lease : leases) {
+    Task& task = tasks_.emplace_back();
+    Result<TaskPayload> payload = read_payload(lease.payload);
+    if (!payload.ok()) {
+      task.error = payload.status().message();
+    } else if (!payload->file.empty() && shared_.pytest.empty()) {
+      task.error =
+          "this task runs a pytest file, so the run's shared settings must have a \"pytest\" field "
+          "with the command that starts pytest";
+    } else {
+      task.payload = std::move(*payload);
+    }
+    task.lease = std::move(lease);
+  }
+  if (is_one_command()) {
+    command_.emplace();
+    command_->id = 1;
+    command_->command = command_of(tasks_.front());
+    command_->names = {tasks_.front().payload.case_name};
+    return;
+  }
+  run_ = std::make_unique<runner::LocalRun>(run_options(), runner::ResourcePool());
+  add_all();
+  const Status begun = run_->begin();
+  if (!begun.ok()) {  // the tests of a group have a dependency cycle
+    refuse(begun.message());
+  }
+}
+
+bool AssignedBatch::is_one_command() const {
+  const TaskPayload& payload = tasks_.front().payload;
+  return tasks_.size() == 1 && !payload.command.words.empty() && payload.file.empty() &&
+         !payload.has_many_results() && payload.retries == 0;
+}
+
+std::optional<runner::TestProcessSpec> AssignedBatch::next_process() {
+  is_running_ = is_running_ || command_.has_value();
+  std::optional<runner::TestProcessSpec> process =
+      run_ ? run_->next_process() : std::exchange(command_, {});
+  if (process) {
+    process->separates_errors = separates_errors();
+  }
+  return process;
+}
+
+// Handles an event of a job that is a single command. As in Run::end_command(), the command passes
+// only if a kResult event says so; a process that ends without one counts as a failure.
+void AssignedBatch::handle_command(const runner::ProcessEvent& event) {
+  if (event.type == runner::ProcessEvent::Type::kResult && !report_) {
+    report_ = event.report;
+  }
+  if (event.type != runner::ProcessEvent::Type::kEnded) {
+    return;
+  }
+  is_running_ = false;
+  if (!report_) {  // the process could not be started
+    report_ = report_of_crash(event.report, event.ending, Duration());
+  }
+  if (is_failure(report_->outcome)) {
+    explain(*report_);
+  } else if (shared_.drops_output_of_successes) {
+    report_->output.clear();
+  }
+}
+
+void AssignedBatch::handle(const runner::ProcessEvent& event) {
+  if (!run_) {
+    handle_command(event);
+    return;
+  }
+  const bool is_error =
+      event.type == runner::ProcessEvent::Type::kResult && is_failure(event.report.outcome);
+  // The client has imported some test files to list their tests. If this worker cannot import one,
+  // the problem is this machine (it may lack a package) and not the test. Record the error in
+  // defect_ instead of failing the test.
+  const bool is_of_listed_file = std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
+    return task.payload.is_listed && task.payload.file == event.name;
+  });
+  if (!defect_ && (event.blames_machine || (is_error && is_of_listed_file))) {
+    defect_ = event.report;
+    if (is_error) {
+      defect_->message = event.name + ": " + event.report.message;
+    } else if (!shared_.pytest.empty() && defect_->message.empty()) {
+      defect_->message = "pytest cannot start: it ended with " + describe(event.ending);
+    } else if (!event.ending.could_not_start) {
+      defect_->message = "the tool cannot start: it ended with " + describe(event.ending);
+    }
+    run_->interrupt();
+  }
+  run_->handle(event);
+}
+
+std::vector<uint32_t> AssignedBatch::take_released() {
+  if (!run_) {
+    return {};
+  }
+  return run_->take_released();
+}
+
+void AssignedBatch::interrupt() {
+  if (run_) {
+    run_->interrupt();
+  } else {
+    command_.reset();
+  }
+}
+
+std::vector<std::string> AssignedBatch::give_up() {
+  std::vector<std::string> attempts;
+  for (Task& task : tasks_) {
+    if (!std::exchange(task.is_reported, true)) {
+      attempts.push_back(task.lease.attempt);
+    }
+  }
+  return attempts;
+}
+
+void AssignedBatch::refuse(const std::string& why) {
+  for (Task& task : tasks_) {
+    if (task.error.empty()) {
+      task.error = why;
+    }
+  }
+  if (run_) {
+    run_->stop();
+  } else {
+    command_.reset();
+  }
+}
+
+runner::RunOptions AssignedBatch::run_options() const {
+  runner::RunOptions options;
+  options.keeps_output = !shared_.drops_output_of_successes;
+  const Task& first = tasks_.front();
+  options.slots = std::max(1U, first.payload.slots);
+  options.families = runner::FamilySplitting::kWhole;
+  options.retries = first.payload.retries;
+  options.pytest.words = shared_.pytest;
+  options.pytest.time_limit = std::max(first.lease.time_limit, shared_.pytest_time_limit);
+  options.pytest = complete(std::move(options.pytest));
+  return options;
+}
+
+// Adds the environment and working directory that all tasks of the run share.
+runner::LaunchSpec AssignedBatch::complete(runner::LaunchSpec command) const {
+  std::vector<std::string> lines = shared_.environment;
+  lines.insert(lines.end(), environment_.begin(), environment_.end());
+  lines.insert(lines.end(), command.environment.begin(), command.environment.end());
+  // pytest must see only the variables that were set for the run, so unset the worker's own. A
+  // variable that only this worker has could make pytest skip tests that fail on the client.
+  const bool is_pytest = !shared_.pytest.empty() || command.adapter == "pytest";
+  for (const std::string& own : environment_to_send(is_pytest ? "all" : "none")) {
+    const std::string name = own.substr(0, own.find('=') + 1);
+    if (std::ranges::none_of(lines, [&name](const auto& line) { return line.starts_with(name); })) {
+      command.modifications.push_back(name + "unset:");
+    }
+  }
+  command.environment = std::move(lines);
+  if (!command.folder.starts_with("/")) {
+    command.folder = shared_.folder + (command.folder.empty() ? "" : "/" + command.folder);
+  }
+  return command;
+}
+
+runner::LaunchSpec AssignedBatch::command_of(const Task& task) const {
+  runner::LaunchSpec command = task.payload.command;
+  // An ordinary command gets the task's time limit. A test tool with an adapter, such as `go test`,
+  // keeps the limit from the task's payload, which applies to each retry separately.
+  if (command.adapter.empty()) {
+    command.time_limit = task.lease.time_limit;
+  }
+  if (command.words.empty()) {
+    return command;
+  }
+  return complete(std::move(command));
+}
+
+void AssignedBatch::add_all() {
+  std::map<std::string, runner::FileShard> files;
+  for (Task& task : tasks_) {
+    if (!task.error.empty()) {
+      continue;
+    }
+    if (!task.payload.file.empty()) {
+      runner::FileShard& file = files[task.payload.file];
+      file.file = task.payload.file;
+      file.tests = 1;
+      if (!task.payload.test.empty()) {
+        file.names.push_back(task.payload.test);
+      }
+    } else if (!task.payload.group.empty()) {
+      add_group(task);
+    } else {
+      add_test(task);
+    }
+  }
+  for (auto& [name, file] : files) {
+    run_->add_file(std::move(file));
+  }
+}
+
+void AssignedBatch::add_test(Task& task) {
+  const TaskPayload& payload = task.payload;
+  TestSpec test;
+  test.name = task.lease.name;
+  test.command = command_of(task);
+  test.case_name = payload.case_name;
+  if (!payload.program.words.empty()) {
+    const auto known = std::find(programs_.begin(), programs_.end(), payload.program);
+    test.family = std::to_string(known - programs_.begin());
+    if (known == programs_.end()) {
+      programs_.push_back(payload.program);
+      runner::LaunchSpec program = complete(payload.program);
+      program.time_limit = task.lease.time_limit;
+      run_->add_program(test.family, std::move(program));
+    }
+  }
+  task.record = static_cast<runner::RecordId>(run_->ledger().records().size());
+  run_->add_test(std::move(test));
+}
+
+void AssignedBatch::add_group(const Task& task) {
+  for (TestSpec test : task.payload.group) {
+    test.command = complete(std::move(test.command));
+    run_->add_test(std::move(test));
+  }
+}
+
+bool AssignedBatch::forget(const std::string& attempt) {
+  // Ignore the cancellation if the result of the attempt has already been reported.
+  bool has_changed = false;
+  for (Task& task : tasks_) {
+    if (!task.is_reported && task.lease.attempt == attempt) {
+      task.is_reported = task.is_forgotten = has_changed = true;
+    }
+  }
+  return has_changed && std::all_of(tasks_.begin(), tasks_.end(),
+                                    [](const Task& task) { return task.is_reported; });
+}
+
+std::vector<std::string> AssignedBatch::forgotten() const {
+  std::vector<std::string> attempts;
+  for (const Task& task : tasks_) {
+    if (task.is_forgotten) {
+      attempts.push_back(task.lease.attempt);
+    }
+  }
+  return attempts;
+}
+
+bool AssignedBatch::separates_errors() const { return tasks_.front().payload.separates_errors; }
+
+const std::vector<runner::RequirementGroup>& AssignedBatch::resources() const {
+  return tasks_.front().payload.resources;
+}
+
+std::vector<TaskResult> AssignedBatch::take_results(Instant now, uint64_t output_size) {
+  if (began_ == Instant()) {
+    began_ = now;
+  }
+  std::vector<TaskResult> results;
+  for (Task& task : tasks_) {
+    std::optional<TaskResult> result = task.is_reported ? std::nullopt : result_of(task, now);
+    if (result) {
+      task.is_reported = true;
+      result->output_size = output_size;
+      results.push_back(std::move(*result));
+    }
+  }
+  return results;
+}
+
+const TestResultRecord* AssignedBatch::record_of(const Task& task) const {
+  const std::vector<TestResultRecord>& records = run_->ledger().records();
+  if (task.record) {
+    return &records[*task.record];
+  }
+  const auto found = std::find_if(
+      records.begin(), records.end(),
+      [&task](const TestResultRecord& record) { return record.name == task.payload.test; });
+  if (found == records.end()) {
+    return nullptr;
+  }
+  return &*found;
+}
+
+std::optional<TaskResult> AssignedBatch::result_of(const Task& task, Instant now) const {
+  if (!task.error.empty()) {
+    return single_result(task, runner::failure(task.error));
+  }
+  if (!run_) {
+    if (!is_over()) {
+      return std::nullopt;
+    }
+    return single_result(task, report_ ? *report_ : runner::failure("the command was not started"));
+  }
+  if (task.payload.has_many_results()) {
+    if (!is_over()) {
+      return std::nullopt;
+    }
+    return whole_result(task, now);
+  }
+  const TestResultRecord* const record = record_of(task);
+  if (record != nullptr && record->is_done) {
+    return single_result(task, record->report());
+  }
+  if (!is_over()) {
+    return std::nullopt;
+  }
+  // The test has no result. If pytest could not start or import the file, report that error.
+  AttemptReport report = runner::failure("pytest did not find this test on the worker");
+  for (const TestResultRecord& other : run_->ledger().records()) {
+    if (other.name == task.payload.file && other.has_failed()) {
+      report.message += ": " + other.report().message;
+      report.output = other.report().output;
+    }
+  }
+  return single_result(task, report);
+}
+
+TaskResult AssignedBatch::single_result(const Task& task, const AttemptReport& report) const {
+  TaskResult result;
+  result.attempt = task.lease.attempt;
+  result.outcome = report.outcome;
+  result.duration = report.duration;
+  result.code = report.code;
+  result.message = message_of(report);
+  result.output = pack(report.output);
+  return result;
+}
+
+// Builds the result of a task with several tests. It passes only if all of them pass; the
+// individual records are encoded in the output.
+TaskResult AssignedBatch::whole_result(const Task& task, Instant now) const {
+  std::vector<TestResultRecord> records = run_->ledger().records();
+  size_t failed = 0;
+  AttemptReport report;
+  for (TestResultRecord& record : records) {
+    if (record.has_failed() && ++failed == 1) {
+      report = record.report();
+      report.message = record.name + ": " + report.message;
+    }
+    for (runner::Attempt& attempt : record.attempts) {
+      // Clocks differ between machines, so start times are sent relative to the start of the job.
+      attempt.started = Instant() + std::max(Duration(), attempt.started - began_);
+    }
+  }
+  if (failed > 1) {
+    report.message = std::to_string(failed) + " of " + std::to_string(records.size()) +
+                     " tests failed; the first one is " + report.message;
+  }
+  // One invocation of a tool such as `go test` (a "suite") passes even if it finds no tests. The
+  // client checks separately that the run as a whole has at least one test.
+  const runner::RunVerdict conclusion = runner::conclude(*run_);
+  const bool has_passed = conclusion == runner::RunVerdict::kPassed ||
+                          (conclusion == runner::RunVerdict::kEmpty && run_->has_suites());
+  if (!has_passed && failed == 0) {
+    report.message = "the worker did not find all of this task's tests";
+  }
+  report.outcome = has_passed ? Outcome::kPassed : Outcome::kFailed;
+  report.duration = now - began_;
+  TaskResult result = single_result(task, report);
+  result.output = pack_records(std::move(records), &result.whole_records);
+  return result;
+}
+
+}  // namespace quorate::worker

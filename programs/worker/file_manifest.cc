@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/file_manifest.h"
+
+#include <fcntl.h>
+#include <openssl/evp.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <boost/json/array.hpp>
+#include <boost/json/parse.hpp>
+#include <boost/json/serialize.hpp>
+#include <memory>
+
+#include "base/text.h"
+#include "cli/client/json_bytes.h"
+#include "cli/requests.h"
+#include "programs/runner/child.h"
+#include "programs/runner/fields.h"
+
+namespace quorate::worker {
+
+namespace json = boost::json;
+using client::get_bytes;
+using client::put_bytes;
+
+namespace {
+
+constexpr size_t kReadBytes = 256 * 1024;
+constexpr size_t kDigestLetters = 64;
+// The highest value of the file list's field "format" that this worker accepts; a missing field
+// means 1. A release that changes the meaning of the list must write a higher value, so that older
+// workers reject the list instead of misreading it.
+constexpr uint32_t kBundleFormat = 1;
+
+bool is_below(std::string_view path, std::string_view root) {
+  return path.size() > root.size() + 1 && path.starts_with(root) && path[root.size()] == '/';
+}
+
+bool has_step_up(std::string_view path) {
+  return path.find("/../") != std::string_view::npos || path.ends_with("/..");
+}
+
+bool is_digest(std::string_view text) {
+  return text.size() == kDigestLetters && std::all_of(text.begin(), text.end(), [](char c) {
+           return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
+         });
+}
+
+}  // namespace
+
+std::string to_json(const FileManifest& bundle) {
+  json::array files;
+  for (const ManifestFile& file : bundle.files) {
+    json::object object;
+    put_bytes(object, "path", file.path);
+    if (!file.link.empty()) {
+      put_bytes(object, "link", file.link);
+    } else {
+      object["digest"] = file.digest;
+      object["size"] = file.size;
+    }
+    if (file.is_executable) {
+      object["executable"] = true;
+    }
+    files.push_back(std::move(object));
+  }
+  return json::serialize(
+      json::object{{"roots", json::array(bundle.roots.begin(), bundle.roots.end())},
+                   {"files", std::move(files)}});
+}
+
+Result<FileManifest> read_bundle(std::string_view text) {
+  boost::system::error_code error;
+  const json::value value = json::parse(text, error);
+  if (error || !value.is_object()) {
+    return Status(Code::kInvalidArgument, "the list of files must be a JSON object");
+  }
+  const uint64_t format = cli::get_number(value.get_object(), "format");
+  if (format > kBundleFormat) {
+    return Status(Code::kInvalidArgument, "the file list has format " + std::to_string(format) +
+                                              ", and this worker reads format " +
+                                              std::to_string(kBundleFormat) +
+                                              ": upgrade the worker");
+  }
+  FileManifest bundle;
+  bundle.roots = runner::texts_of(runner::array_of(value.get_object(), "roots"));
+  for (const std::string& root : bundle.roots) {
+    if (!root.starts_with("/") || root.size() < 2 || has_step_up(root)) {
+      return Status(Code::kInvalidArgument, "a root directory must be absolute, not " + root);
+    }
+  }
+  for (const json::value& each : runner::array_of(value.get_object(), "files")) {
+    const json::object object = each.is_object() ? each.get_object() : json::object();
+    const ManifestFile file = {get_bytes(object, "path"), runner::text_of(object, "digest"),
+                               cli::get_number(object, "size"),
+                               runner::truth_of(object, "executable"), get_bytes(object, "link")};
+    const bool has_root =
+        std::any_of(bundle.roots.begin(), bundle.roots.end(),
+                    [&file](const std::string& root) { return is_below(file.path, root); });
+    if (!has_root || has_step_up(file.path) || (file.link.empty() && !is_digest(file.digest))) {
+      return Status(Code::kInvalidArgument, "the file list has an invalid entry: " + file.path);
+    }
+    bundle.files.push_back(file);
+  }
+  return bundle;
+}
+
+std::string digest_of_file(const std::string& path, uint64_t size) {
+  const runner::Descriptor file(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  const std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> sum(EVP_MD_CTX_new(), EVP_MD_CTX_free);
+  if (!file.is_open() || EVP_DigestInit_ex(sum.get(), EVP_sha256(), nullptr) != 1) {
+    return "";
+  }
+  std::string buffer(kReadBytes, '\0');
+  ssize_t count = 0;
+  while ((count = read(file.get(), buffer.data(), std::min<uint64_t>(buffer.size(), size))) > 0) {
+    EVP_DigestUpdate(sum.get(), buffer.data(), static_cast<size_t>(count));
+    size -= static_cast<uint64_t>(count);
+  }
+  std::array<unsigned char, EVP_MAX_MD_SIZE> digest = {};
+  unsigned length = 0;
+  EVP_DigestFinal_ex(sum.get(), digest.data(), &length);
+  constexpr std::string_view kHex = "0123456789abcdef";
+  std::string text;
+  for (unsigned at = 0; at < length; ++at) {
+    text += kHex[digest[at] >> 4U];
+    text += kHex[digest[at] & 15U];
+  }
+  return count == 0 ? text : "";  // a negative count is a read error
+}
+
+// Appends a chunk of a file to `out`, as "DIGEST OFFSET SIZE\n" followed by SIZE bytes.
+void put_piece(const FileChunk& chunk, std::string& out) {
+  out.append(chunk.digest).append(" ").append(std::to_string(chunk.offset)).append(" ");
+  out.append(std::to_string(chunk.bytes.size())).append("\n").append(chunk.bytes);
+}
+
+bool take_piece(std::string_view& bytes, FileChunk& chunk) {
+  const size_t end = bytes.find('\n');
+  const std::string_view head = bytes.substr(0, end);
+  const size_t first = head.find(' ');
+  const size_t second = head.rfind(' ');
+  size_t size = 0;
+  if (end == std::string_view::npos || first == second || !is_digest(head.substr(0, first)) ||
+      !read_whole(head.substr(first + 1, second - first - 1), chunk.offset) ||
+      !read_whole(head.substr(second + 1), size) || size > bytes.size() - end - 1) {
+    return false;
+  }
+  chunk.digest = head.substr(0, first);
+  chunk.bytes = bytes.substr(end + 1, size);
+  bytes.remove_prefix(end + 1 + size);
+  return true;
+}
+
+}  // namespace quorate::worker

@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+// SlewingClock: a wall clock that slews instead of jumping with the system clock.
+//
+// If the system clock were set an hour forward, every TTL and lease that this node manages would
+// expire at once. So wall() starts at the system time, advances with the monotonic clock, and slews
+// towards the system time by at most an eighth of the elapsed time. A TTL is therefore never off by
+// more than an eighth, and a jump of one hour is absorbed within eight hours. Ordinary NTP
+// corrections, a few hundred parts per million, are followed at once. wall() never goes back. See
+// docs/decisions/time.md.
+//
+// Not thread-safe: wall() updates internal state.
+#pragma once
+
+#include <algorithm>
+
+#include "base/time.h"
+#include "env/clock.h"
+
+namespace quorate::env {
+
+class SlewingClock final : public Clock {
+ public:
+  static constexpr int64_t kSlewShare = 8;
+  // The system clock is read at most this often. A read costs as much as looking up a key, which is
+  // too much for every call of wall().
+  static constexpr Duration kWallReadInterval = Duration::micros(100);
+
+  explicit SlewingClock(const Clock& real)
+      : real_(real),
+        asked_(real.now()),
+        wall_read_at_(asked_),
+        offset_(offset_of(real.wall(), asked_)) {}
+
+  [[nodiscard]] Instant now() const override { return real_.now(); }
+  [[nodiscard]] Stamp wall() const override { return wall_at(real_.now()); }
+  // Like wall(), for a caller that has just called now().
+  [[nodiscard]] Stamp wall_at(Instant now) const {
+    now = std::max(now, asked_);
+    asked_ = now;
+    if (now - wall_read_at_ >= kWallReadInterval) {
+      const Duration reach = (now - wall_read_at_) / kSlewShare;
+      wall_read_at_ = now;
+      const Duration off = offset_of(real_.wall(), now) + correction_ - offset_;
+      offset_ = offset_ + std::clamp(off, Duration() - reach, reach);
+    }
+    return Stamp::from_micros(Duration::nanos((now + offset_).nanos()).micros());
+  }
+  // Makes the clock gradually approach the system time plus `correction`. This is used when the
+  // system clock is known to be wrong.
+  void follow(Duration correction) { correction_ = correction; }
+  // Makes wall() jump by `by`, forwards or backwards. Call this only before any code relies on
+  // wall(), which otherwise never jumps or goes back.
+  void jump_by(Duration by) { offset_ = offset_ + by; }
+  // Returns the offset of this wall clock from the monotonic clock: wall() minus now().
+  [[nodiscard]] Duration offset() const { return offset_; }
+  // Returns how far the system clock is ahead of wall(). The value is reported to the operator.
+  [[nodiscard]] Duration behind() const { return offset_of(real_.wall(), real_.now()) - offset_; }
+
+ private:
+  // Added to each reading of the system clock, which is truncated to microseconds. Otherwise wall()
+  // could lag behind the true system time, and a key could briefly outlive its TTL.
+  static constexpr Duration kRoundedOff = Duration::nanos(999);
+
+  static Duration offset_of(Stamp wall, Instant now) {
+    return Duration::micros(wall.micros()) + kRoundedOff - Duration::nanos(now.nanos());
+  }
+
+  const Clock& real_;
+  mutable Instant asked_;
+  mutable Instant wall_read_at_;
+  mutable Duration offset_;  // wall() minus now()
+  Duration correction_;
+};
+
+}  // namespace quorate::env

@@ -1,0 +1,390 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "kv/key_command_executor.h"
+
+#include <algorithm>
+#include <array>
+#include <map>
+#include <set>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "base/mutant.h"
+
+namespace quorate::kv {
+
+// ---- one key ------------------------------------------------------------------------------------
+
+Answer KeyCommandExecutor::run(const Put& command, const ApplyContext& context) {
+  PutResult written;
+  RETURN_IF_ERROR(put(command, context, written));
+  return written;
+}
+
+Status KeyCommandExecutor::put(const Put& command, const ApplyContext& context,
+                               PutResult& written) {
+  KeyHandle handle(command.keyspace, command.key);
+  RETURN_IF_ERROR(find_if(handle, command.condition, command.with_previous, context.at));
+  RETURN_IF_ERROR(keys_.check_write(handle, command.value, context.at));
+  if (command.with_previous && handle.item.found()) {
+    written.previous = handle.item;
+    written.previous.value = previous_.assign(handle.item.value);
+  }
+  // Compute the write's revision before the write. Afterwards the group's revision may be higher,
+  // because each keyspace notification increments it too.
+  written.revision = revision().next();
+  written.version = handle.item.version + 1;
+  written.value_bytes = command.value.size();
+  write(handle, command.value, command.lifetime, context.at);
+  return Status::success();
+}
+
+// Finds a key for a conditional write. A compressed value is only decompressed if it is needed.
+inline Status KeyCommandExecutor::find_if(KeyHandle& handle, const WriteCondition& condition,
+                                          bool with_previous, Stamp at) {
+  keys_.find(handle, at);
+  if (with_previous && handle.item.is_collection()) {
+    return Status(Reason::kWrongType);
+  }
+  if (with_previous || condition.kind == WriteCondition::Kind::kValue) {
+    keys_.open(handle);
+  }
+  if (condition.kind == WriteCondition::Kind::kNone) {
+    return Status::success();
+  }
+  return condition.check(handle.item.as_redis_key());
+}
+
+// Writes the key, and sends the same keyspace notifications as a Redis SET.
+inline void KeyCommandExecutor::write(KeyHandle& handle, std::string_view value,
+                                      const Expiration& lifetime, Stamp at) {
+  keys_.write(handle, value, lifetime.end(at, handle.item.expires));
+  if (!keys_.has_listeners()) {
+    return;
+  }
+  if (!handle.item.found()) {
+    keys_.notify(redis::KeyspaceEventClass::kNew, "new", handle);
+  }
+  keys_.notify(redis::KeyspaceEventClass::kString, "set", handle);
+  if (lifetime.kind() >= Expiration::Kind::kFor) {
+    keys_.notify(redis::KeyspaceEventClass::kGeneric, "expire", handle);
+  }
+}
+
+// ---- many keys ----------------------------------------------------------------------------------
+
+Answer KeyCommandExecutor::run(const PutMany& command, const ApplyContext& context) {
+  RETURN_IF_ERROR(check_work(command, context.at));
+  RETURN_IF_ERROR(check_many(command, context));
+  // Looking up a key misses the CPU cache twice. So prefetch the hash slot of the key that is kFar
+  // items ahead, and the table entry of the key that is kNear items ahead.
+  constexpr size_t kFar = 8;
+  constexpr size_t kNear = 4;
+  std::array<uint64_t, kFar> hashes{};
+  const size_t count = command.items.size() - (MUTANT(batch_drops_its_last_item) ? 1 : 0);
+  for (size_t at = 0, begun = 0; at < count; ++at) {
+    for (; begun < std::min(count, at + kFar); ++begun) {
+      const TableKey key(command.keyspace, RecordKind::kKey, command.items[begun].key);
+      hashes[begun % kFar] = keys_.table().prefetch(key.view());
+    }
+    if (at + kNear < begun) {
+      keys_.table().prefetch_entry(hashes[(at + kNear) % kFar]);
+    }
+    const PutMany::Item& item = command.items[at];
+    KeyHandle handle(command.keyspace, item.key);
+    find_item(handle, context);
+    write(handle, item.value, item.lifetime, context.at);
+  }
+  return PutManyResult{.count = command.items.size(), .revision = revision()};
+}
+
+// The batch is applied all or nothing, so every item is checked before the first is written. A key
+// that occurs twice in the batch counts once against the quota, with its last value.
+Status KeyCommandExecutor::check_many(const PutMany& command, const ApplyContext& context) {
+  uint64_t keys = 0;
+  int64_t bytes = 0;
+  const bool is_limited = keys_.spaces().has_quota(command.keyspace);
+  const bool surely_fits =
+      nominal_bytes(keys_.table()) + limits::kRequestBytesMax <= kNominalBytesMax;
+  // The size check may count every key as new, which saves a lookup per key. Lookups are only
+  // needed if if_all_absent is set, the keyspace has a quota, or the table is nearly full.
+  const bool needs_lookup = command.if_all_absent || is_limited || !surely_fits;
+  std::set<std::string_view> seen;
+  for (size_t at_item = command.items.size(); at_item > 0; --at_item) {
+    const PutMany::Item& item = command.items[at_item - 1];
+    if (is_limited && !seen.insert(item.key).second) {
+      continue;
+    }
+    ++keys;
+    bytes += static_cast<int64_t>(item.key.size() + item.value.size());
+    if (!needs_lookup) {
+      continue;
+    }
+    KeyHandle handle(command.keyspace, item.key);
+    find_item(handle, context);
+    if (!handle.item.found()) {
+      continue;
+    }
+    if (command.if_all_absent) {
+      return Status(Code::kAlreadyExists, "one of the keys exists");
+    }
+    --keys;
+    bytes -= static_cast<int64_t>(item.key.size() + handle.item.value_bytes);
+  }
+  RETURN_IF_ERROR(keys_.check_room(command.keyspace, keys, bytes, context.at));
+  return keys_.indexes().check_unique(command, context);
+}
+
+// Finds one of the many keys of a command. Such a command cannot be aborted, but it yields if its
+// keys are expensive: each may have 16 index entries, and in a keyspace with a quota, each lookup
+// may remove a thousand expired keys.
+void KeyCommandExecutor::find_item(KeyHandle& handle, const ApplyContext& context) {
+  if (context.yielder != nullptr &&
+      (!keys_.indexes().empty() ||
+       (keys_.next_expiry() <= context.at && keys_.spaces().has_quota(handle.keyspace)))) {
+    (void)context.yielder->maybe_yield();
+  }
+  if (keys_.must_stop()) {
+    keys_.find_without_cleanup(handle, context.at);
+  } else {
+    keys_.find(handle, context.at);
+  }
+}
+
+// Refuses a batch that would block the event loop for too long. A PutMany cannot be rolled back
+// halfway, so its work is estimated in advance. Usually the request size
+// limit already bounds the work. The estimate is only needed if indexes must parse the values, or
+// if the batch may overwrite a lot of data.
+Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
+  const uint64_t parsing_work = kIndexingWork * keys_.indexes().of(command.keyspace).size();
+  const uint64_t replaced_bytes_max =
+      std::min<uint64_t>(keys_.table().bytes(), command.items.size() * limits::kValueBytesMax);
+  if (command.items.size() <= 1 ||
+      (parsing_work == 0 && replaced_bytes_max / kRemovedPerWork <= limits::kKvWorkBytesMax / 2)) {
+    return Status::success();
+  }
+  static_assert(kLargeWork == 1 + kPackingWork,
+                "a large value must cost as much as a compressed one");
+  uint64_t work = 0;
+  std::map<std::string_view, uint64_t> sizes;  // a key may occur more than once
+  for (const PutMany::Item& item : command.items) {
+    const auto [size, is_first] = sizes.try_emplace(item.key);
+    if (is_first) {
+      const KeyRecord old = keys_.read(command.keyspace, item.key, at);
+      if (old.item.is_collection()) {
+        size->second = old.stored.size();
+      } else {
+        size->second = old.item.value_bytes;
+      }
+    }
+    const uint64_t bytes = item.value.size();
+    work += bytes * (bytes >= limits::kKvCompressAboveDefault ? kLargeWork : 1) +
+            size->second / kRemovedPerWork + parsing_work * (size->second + bytes);
+    size->second = bytes;
+  }
+  if (work > limits::kKvWorkBytesMax) {
+    return Status(Code::kTooLarge,
+                  "the command would write or copy too much at once; do it in several steps");
+  }
+  if (keys_.work() + work > limits::kKvEntryWorkBytesMax) {
+    return Status(Reason::kOverloaded);
+  }
+  return Status::success();
+}
+
+Answer KeyCommandExecutor::run(const DeleteRange& command, const ApplyContext& context) {
+  const uint64_t max = bounded(command.limit, limits::kBatchItemsMax);
+  const TableKey begin(command.keyspace, RecordKind::kKey, command.range.begin);
+  DeleteResult removed;
+  for (uint64_t passed = 0;; ++passed) {
+    // Seek again for each key, because a removal invalidates the cursor. The lookup removes a key
+    // that has expired, and such a key does not count as deleted.
+    const Table::Cursor first = keys_.table().at_or_after(begin.view());
+    if (!first.valid() || !first.key().starts_with(begin.prefix())) {
+      break;
+    }
+    const std::string name(first.key().substr(begin.prefix().size()));
+    if (!command.range.end.empty() && name >= command.range.end) {
+      break;
+    }
+    if (passed == max || keys_.must_stop()) {
+      removed.more = true;
+      break;
+    }
+    keys_.charge_bulk_removal();
+    KeyHandle handle(command.keyspace, name);
+    find_item(handle, context);
+    if (handle.item.found()) {
+      keys_.remove(handle, Change::Kind::kDelete);
+      if (!command.is_flush) {
+        keys_.notify(redis::KeyspaceEventClass::kGeneric, "del", handle);
+      }
+      ++removed.count;
+    }
+  }
+  removed.revision = revision();
+  return removed;
+}
+
+Answer KeyCommandExecutor::run(const ExpireDue& command, const ApplyContext& context) {
+  const Stamp through = std::min(command.through, context.at);
+  const uint64_t max = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
+  ExpireResult expired;
+  while (expired.count < max && keys_.next_expiry() != Stamp::never() && !keys_.must_stop() &&
+         (keys_.next_expiry() <= through || MUTANT(ttl_ignores_stamp_order))) {
+    keys_.expire_first();
+    ++expired.count;
+    if (context.yielder != nullptr && !keys_.indexes().empty()) {
+      (void)context.yielder->maybe_yield();  // an index has to parse the removed value
+    }
+  }
+  return expired;
+}
+
+// The functions below check preconditions: the comparisons of a transaction, and fencing tokens.
+// For each lock and keyspace, a table record (the fence mark) stores the largest token seen so far.
+// Like a key, this record is included in snapshots and in the digest, and can expire.
+namespace {
+
+template <class T>
+bool relates(Compare::Relation relation, const T& left, const T& right) {
+  switch (relation) {
+    case Compare::Relation::kEqual: return left == right;
+    case Compare::Relation::kNotEqual: return left != right;
+    case Compare::Relation::kLess: return left < right;
+    case Compare::Relation::kGreater: return left > right;
+  }
+  return false;
+}
+
+std::string mark_key(KeyspaceId keyspace, const Fence& fence) {
+  return std::string(TableKey(keyspace, RecordKind::kSpace, kMark + mark_name(fence)).view());
+}
+
+}  // namespace
+
+// ---- compares -----------------------------------------------------------------------------------
+
+bool holds(const KeyStore& keys, const Compare& compare, KeyspaceId keyspace, Stamp at) {
+  const KeyRecord record = keys.read(keyspace, compare.key, at);
+  const Item& item = record.item;
+  switch (compare.what) {
+    case Compare::Property::kVersion:
+      return relates(compare.relation, item.version, compare.number);
+    case Compare::Property::kCreated:
+      return relates(compare.relation, item.created.value(), compare.number);
+    case Compare::Property::kModified:
+      return relates(compare.relation, item.modified.value(), compare.number);
+    case Compare::Property::kEnds: return relates(compare.relation, item.ends(), compare.number);
+    case Compare::Property::kValue: break;
+  }
+  std::string unpacked;
+  if (item.found() && !item.is_collection()) {
+    return relates(compare.relation, opened(record, unpacked).value, compare.value);
+  }
+  return compare.relation == Compare::Relation::kNotEqual;
+}
+
+// ---- fences -------------------------------------------------------------------------------------
+
+Status pass_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence, Stamp at) {
+  RETURN_IF_ERROR(keys.spaces().check_lives(keyspace));
+  const std::string key = mark_key(keyspace, fence);
+  const Table::LookupHint place = keys.table().locate(key);
+  const FenceWatermark before =
+      place.found() ? mark_of(keys.table().record(place)) : FenceWatermark{};
+  const Result<FenceWatermark> after = pass(fence, before, at);
+  RETURN_IF_ERROR(after);
+  if (*after == before) {
+    return Status::success();
+  }
+  if (!place.found() && nominal_bytes(keys.table()) + key.size() > kNominalBytesMax) {
+    return group_is_full();
+  }
+  keys.put_expiring(place, encode_mark(*after), place.found() ? before.end : Stamp::never(),
+                    after->end);
+  return Status::success();
+}
+
+// ---- token buckets ------------------------------------------------------------------------------
+// The token buckets of rate limits use integer arithmetic. They count in millionths of a token, and
+// carry the rounding remainder of each refill over to the next. So a bucket refills at exactly the
+// same rate, no matter how often it is used. A denied request changes nothing, so each refill
+// covers the time since the last allowed request.
+namespace {
+
+using Wide = unsigned __int128;
+constexpr uint64_t kMicro = 1'000'000;
+constexpr int64_t kWaitMicrosMax = limits::kTtlMillisMax * 1'000;
+// The expiry time of a bucket's record is rounded up to a whole second. It then rarely changes, so
+// a busy bucket does not have to be moved in the expiry queue with each request.
+constexpr int64_t kEndStepMicros = 1'000'000;
+
+uint64_t period_of(const RateLimit& command) {
+  ASSERT(command.period.micros() > 0);
+  return static_cast<uint64_t>(command.period.micros());
+}
+
+void refill(TokenBucket& bucket, const RateLimit& command, Stamp at) {
+  const uint64_t full = command.burst * kMicro;
+  const uint64_t period = period_of(command);
+  const Duration elapsed = std::max(at - bucket.filled_at, Duration());
+  const Wide carried = bucket.remainder < period ? bucket.remainder : 0;
+  const Wide gained = static_cast<Wide>(elapsed.micros()) * (command.tokens * kMicro) + carried;
+  const Wide sum = bucket.micro_tokens + gained / period;
+  bucket.filled_at = std::max(at, bucket.filled_at);
+  bucket.micro_tokens = static_cast<uint64_t>(std::min<Wide>(sum, full));
+  bucket.remainder = sum >= full ? 0 : static_cast<uint64_t>(gained % period);
+}
+
+// The time until the bucket holds `micro_tokens`, rounded up.
+Duration wait_for(const TokenBucket& bucket, const RateLimit& command, uint64_t micro_tokens) {
+  if (bucket.micro_tokens >= micro_tokens) {
+    return {};
+  }
+  const Wide lacking =
+      static_cast<Wide>(micro_tokens - bucket.micro_tokens) * period_of(command) - bucket.remainder;
+  const Wide per_micro = command.tokens * kMicro;
+  const Wide micros = (lacking + per_micro - 1) / per_micro;
+  return Duration::micros(static_cast<int64_t>(std::min<Wide>(micros, kWaitMicrosMax)));
+}
+
+Stamp rounded_up(Stamp end) {
+  return Stamp::from_micros((end.micros() / kEndStepMicros + 1) * kEndStepMicros);
+}
+
+}  // namespace
+
+Answer take_tokens(KeyStore& keys, const RateLimit& command, Stamp at) {
+  RETURN_IF_ERROR(keys.spaces().check_room(command.keyspace, 0, 0));
+  const TableKey key(command.keyspace, RecordKind::kBucket, command.name);
+  const Table::LookupHint place = keys.table().locate(key.view());
+  if (!place.found()) {
+    RETURN_IF_ERROR(keys.spaces().check_room_for_bucket(key.view()));
+  }
+  const TokenBucket before = place.found() ? bucket_of(keys.table().record(place)) : TokenBucket{};
+  TokenBucket bucket = before;
+  if (place.found()) {
+    refill(bucket, command, at);
+  } else {
+    bucket = {Stamp::never(), at, command.burst * kMicro, 0};
+  }
+  RateLimitResult rated;
+  const uint64_t cost = command.cost * kMicro;
+  rated.allowed = bucket.micro_tokens >= cost;
+  if (rated.allowed) {
+    bucket.micro_tokens -= cost;
+  }
+  rated.tokens_left = bucket.micro_tokens / kMicro;
+  rated.retry_after = rated.allowed ? Duration() : wait_for(bucket, command, cost);
+  rated.full_after = wait_for(bucket, command, command.burst * kMicro);
+  if (!rated.allowed || cost == 0 || MUTANT(bucket_forgets)) {
+    return rated;
+  }
+  // A missing record counts as a full bucket, so the record can expire when the bucket is full.
+  bucket.end = rounded_up(at + rated.full_after);
+  keys.put_expiring(place, encode_bucket(bucket), place.found() ? before.end : Stamp::never(),
+                    bucket.end);
+  return rated;
+}
+
+}  // namespace quorate::kv

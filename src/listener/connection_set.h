@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+// ConnectionSet: manages all client connections of one server. It enforces their limits and
+// timeouts, schedules them fairly, and shuts them down. Each protocol's server derives from it, and
+// adds its own shared state.
+#pragma once
+
+#include <algorithm>
+#include <deque>
+#include <map>
+#include <memory>
+#include <vector>
+
+#include "base/function.h"
+#include "base/limits.h"
+#include "base/metrics.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "env/clock.h"
+#include "listener/byte_budget.h"
+#include "listener/connection.h"
+#include "listener/listener.h"
+
+namespace quorate::listener {
+
+// Decides which connections of a server are checked next for timeouts.
+//
+// One timer serves all connections, so that a request needs no timer of its own. Checking thousands
+// of connections at once would delay all clients. So each sweep checks a few, and continues where
+// the previous sweep ended. Sweeps are frequent enough that a round (one pass over all connections)
+// takes one check interval. A timeout may be detected one round late.
+//
+// Invariant: a connection that exists during a whole round is checked in it.
+template <class Key, class Connection>
+class TimeoutSweep {
+ public:
+  using Connections = std::map<Key, std::shared_ptr<Connection>>;
+
+  // Returns the next few connections to check for timeouts. They are copied, because closing one
+  // removes it from the map.
+  [[nodiscard]] std::vector<std::shared_ptr<Connection>> next(const Connections& connections) {
+    std::vector<std::shared_ptr<Connection>> few;
+    auto at = begun_ ? connections.upper_bound(last_) : connections.begin();
+    for (; at != connections.end() && few.size() < limits::kConnectionsSweptAtOnce; ++at) {
+      few.push_back(at->second);
+      last_ = at->first;
+    }
+    begun_ = at != connections.end();
+    return few;
+  }
+
+  // Returns how long to pause between calls of next(), so that each of the `connections` is checked
+  // once per `interval`.
+  [[nodiscard]] static Duration pause(Duration interval, size_t connections) {
+    const size_t sweeps =
+        (connections + limits::kConnectionsSweptAtOnce - 1) / limits::kConnectionsSweptAtOnce;
+    return interval / static_cast<int64_t>(std::max<size_t>(sweeps, 1));
+  }
+
+ private:
+  Key last_{};  // the last connection that was checked in this round
+  bool begun_ = false;
+};
+
+class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
+ public:
+  struct Limits {
+    size_t connections_max;
+    size_t input_bytes_max;   // for the buffered requests of all connections together
+    size_t output_bytes_max;  // for the unsent responses of all connections together
+    // A connection starts no further requests while it is at one of these limits. answer_bytes_max
+    // limits the estimated size of the responses that are being produced. unread_bytes_max limits
+    // that size plus the finished responses that the client has not read.
+    size_t answer_bytes_max;
+    size_t unread_bytes_max;
+    Duration handshake_timeout;
+    Duration write_timeout;  // how long a write may make no progress
+    Duration shortest_timeout;
+    uint64_t id_base = 0;  // connection ids start above this number
+  };
+  // A function that schedules a callback for the end of the current iteration of the event loop,
+  // before the loop blocks.
+  using AtEndOfTurn = UniqueFunction<void(UniqueFunction<void()>)>;
+
+  // The loop and the clock must outlive this object.
+  ConnectionSet(EventLoop loop, const env::Clock& clock, const Limits& limits);
+  virtual ~ConnectionSet();
+
+  // ---- for the server -------------------------------------------------------------------------
+  void start_sweeping();
+  // Lets responses that complete asynchronously be sent at the end of the same iteration of the
+  // event loop. Without this call, they are sent in the next iteration.
+  void set_end_of_turn(AtEndOfTurn at_end_of_turn) { at_end_of_turn_ = std::move(at_end_of_turn); }
+  // Starts listening, and returns the port that was bound. It may be called for several addresses.
+  [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
+  void accept(std::unique_ptr<Stream> stream, uint16_t port);
+  // Stops listening, closes idle connections and lets current requests finish. `done` runs when no
+  // connection is left.
+  void drain(UniqueFunction<void()> done);
+  // Closes everything now. The server must call this before it is destroyed.
+  void stop();
+
+  // ---- for connections ------------------------------------------------------------------------
+  void wake(std::shared_ptr<Connection> connection);
+  // Queues a connection that has yielded. It continues after the connections that are already
+  // queued.
+  void queue(std::shared_ptr<Connection> connection);
+  // Removes a closed connection from the server. It is destroyed when its pending callbacks have
+  // released it.
+  void forget(const Connection& connection);
+
+  // The bytes that all connections have received and sent, without the overhead of TLS.
+  struct TrafficCounters {
+    uint64_t received = 0;
+    uint64_t sent = 0;
+  };
+  TrafficCounters traffic;
+
+  // ---- views ----------------------------------------------------------------------------------
+  [[nodiscard]] const Limits& limits() const { return limits_; }
+  [[nodiscard]] Instant now() const { return clock_.now(); }
+  // The time of the first wake() in this iteration of the event loop. It serves as the current time
+  // for the responses that complete in that iteration, which saves reading the clock.
+  [[nodiscard]] Instant woken_at() const { return woken_at_; }
+  [[nodiscard]] bool is_draining() const { return draining_; }
+  [[nodiscard]] size_t size() const { return connections_.size(); }
+  [[nodiscard]] uint64_t accepted() const { return accepted_; }
+  [[nodiscard]] uint64_t refused() const { return refused_; }
+  // Returns the connections in the order in which they were accepted.
+  [[nodiscard]] std::vector<std::shared_ptr<Connection>> all() const;
+  [[nodiscard]] const std::shared_ptr<ByteBudget>& input() const { return input_; }
+  [[nodiscard]] const std::shared_ptr<ByteBudget>& output() const { return output_; }
+
+ protected:
+  // Creates the protocol's subclass of Connection for an accepted stream. The caller starts it.
+  [[nodiscard]] virtual std::shared_ptr<Connection> make(std::unique_ptr<Stream> stream,
+                                                         Connection::AcceptInfo origin) = 0;
+  virtual void on_sweep() {}
+
+  EventLoop loop_;
+  const env::Clock& clock_;
+  // A protocol may set these metrics, which this class then updates. Each may be null.
+  Gauge* open_gauge_ = nullptr;
+  Counter* accepted_total_ = nullptr;
+  Counter* refused_total_ = nullptr;
+
+ private:
+  void sweep();
+  void run_woken();
+  void post_queue();
+  void run_queue();
+  void finish_drain_if_empty();
+
+  const Limits limits_;
+  const std::shared_ptr<ByteBudget> input_;
+  const std::shared_ptr<ByteBudget> output_;
+  std::vector<std::unique_ptr<Listener>> listeners_;
+  TimeoutSweep<uint64_t, Connection> sweep_;
+  decltype(sweep_)::Connections connections_;  // by connection id
+  uint64_t accepted_ = 0;
+  uint64_t refused_ = 0;
+
+  AtEndOfTurn at_end_of_turn_;
+  std::vector<std::shared_ptr<Connection>> woken_;
+  std::vector<std::shared_ptr<Connection>> running_;  // the batch in run_woken(); reuses its memory
+  Instant woken_at_;
+  std::deque<std::shared_ptr<Connection>> waiting_;
+  bool waiting_posted_ = false;
+
+  bool stopped_ = false;
+  bool draining_ = false;
+  UniqueFunction<void()> drained_;
+};
+
+}  // namespace quorate::listener

@@ -1,0 +1,233 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/cache/home_call_queue.h"
+
+#include <set>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/limits.h"
+#include "base/mutant.h"
+
+namespace quorate::node {
+namespace {
+
+using coherence::HomeAnswer;
+using coherence::HomeRequest;
+using coherence::HomeStore;
+
+}  // namespace
+
+void HomeCallQueue::submit(HomeCall call) {
+  const GroupId id = call.group;
+  const state::AnswerOrigin origin{id, {}, {}, self_};
+  if (count_ >= limits::kPendingRequestsMax) {
+    call.done(Status(Code::kResourceExhausted, "too many requests are waiting for this cache"), {},
+              origin);
+    return;
+  }
+  Queue one;
+  WaitingCall& waiting = one.emplace_back(WaitingCall{.call = std::move(call)});
+  const Result<HomeRequest> request = coherence::decode_home_request(waiting.call.body);
+  if (!request.ok()) {
+    waiting.call.done(request.status(), {}, origin);
+    return;
+  }
+  waiting.request = *request;
+  Group& group = groups_[id];
+  group.queue.splice(group.queue.end(), one);
+  ++count_;
+  Queue finished;
+  // A long queue is left to the next tick, or a batch of writes would scan it once for each write.
+  constexpr size_t kScannedAtOnceMax = 16;
+  if (begin(id, group, finished) && group.queue.size() <= kScannedAtOnceMax) {
+    while (pass(id, group, finished)) {
+    }
+  }
+  tell(id, std::move(finished));
+}
+
+// Tries to serve the request that was just queued. Returns true if the caller must scan the whole
+// queue, because other requests may now be able to proceed. Scanning on every submit would take
+// quadratic time, and thousands of requests may be queued, for example during a slow write-back.
+bool HomeCallQueue::begin(GroupId id, Group& group, Queue& finished) {
+  const auto newest = std::prev(group.queue.end());
+  const HomeRequest& request = newest->request;
+  if (request.changes() && ++group.changes[std::string(request.key)] > 1) {
+    // An earlier write of this key is still queued, so the new write normally just waits behind it.
+    // But the earlier write may be waiting for a lock on the key. The holder releases that lock
+    // with a write that carries its fencing number (Condition::kNumber). Such a write must be able
+    // to overtake, so tell the caller to scan the whole queue.
+    return request.condition == HomeRequest::Condition::kNumber;
+  }
+  return may_serve(id, group, ports_.now()) &&
+         serve(id, group, newest, false, finished) == ServeResult::kChanged;
+}
+
+void HomeCallQueue::advance_all() {
+  std::vector<GroupId> ids;
+  for (const auto& [id, group] : groups_) {
+    if (!group.queue.empty()) {
+      ids.push_back(id);
+    }
+  }
+  for (const GroupId id : ids) {
+    advance(id);
+  }
+}
+
+void HomeCallQueue::advance(GroupId id) {
+  const auto found = groups_.find(id);
+  if (found == groups_.end()) {
+    return;
+  }
+  Queue finished;
+  while (pass(id, found->second, finished)) {
+  }
+  tell(id, std::move(finished));
+}
+
+void HomeCallQueue::tell(GroupId id, Queue finished) {
+  count_ -= finished.size();
+  for (WaitingCall& waiting : finished) {
+    // The callback may re-enter submit().
+    waiting.call.done(waiting.status, waiting.answer, state::AnswerOrigin{id, {}, {}, self_});
+  }
+}
+
+std::vector<HomeCall> HomeCallQueue::restart(GroupId id, Term term) {
+  store_.end(id);
+  Group& group = groups_[id];
+  group.term = term;
+  group.is_serving = false;
+  count_ -= group.queue.size();
+  group.changes.clear();
+  std::vector<HomeCall> calls;
+  for (WaitingCall& waiting : std::exchange(group.queue, {})) {
+    calls.push_back(std::move(waiting.call));
+  }
+  return calls;
+}
+
+// ---- one pass -----------------------------------------------------------------------------------
+
+bool HomeCallQueue::may_serve(GroupId id, Group& group, Instant now) {
+  if (group.term.none() || !ports_.is_certain(id) || !ports_.knows_earlier_leaders(id)) {
+    return false;
+  }
+  // Other nodes may still serve values that they cached from the previous leader. This node cannot
+  // invalidate those, so it waits until their leases have expired.
+  if (!home_.may_serve(id, now) && !MUTANT(cache_new_home_reads_at_once)) {
+    return false;
+  }
+  if (!std::exchange(group.is_serving, true)) {
+    store_.begin(id, coherence::first_number_of(group.term), ports_.wall());
+  }
+  return true;
+}
+
+bool HomeCallQueue::pass(GroupId id, Group& group, Queue& finished) {
+  const Instant now = ports_.now();
+  const bool serves = !group.queue.empty() && may_serve(id, group, now);
+  std::set<std::string_view> blocked;  // keys with an earlier change that waits
+  bool has_changed = false;
+  for (auto at = group.queue.begin(); at != group.queue.end();) {
+    const auto next = std::next(at);
+    if (!serves && at->call.deadline > now) {
+      at = next;
+      continue;
+    }
+    const ServeResult step = serve(id, group, at, blocked.contains(at->request.key), finished);
+    has_changed = has_changed || step == ServeResult::kChanged;
+    if (step == ServeResult::kWaits && at->is_open) {
+      // This write has begun to invalidate cached copies, so later writes of the key must wait. A
+      // write that is only waiting for a client to unlock the key must not block later writes,
+      // because one of them may release that lock (the "claim").
+      blocked.insert(at->request.key);
+    }
+    at = next;
+  }
+  return has_changed && !group.queue.empty();
+}
+
+HomeCallQueue::ServeResult HomeCallQueue::serve(GroupId id, Group& group, Queue::iterator at,
+                                                bool is_blocked, Queue& finished) {
+  const Instant now = ports_.now();
+  const HomeRequest& request = at->request;
+  ServeResult step = ServeResult::kServed;
+  if (at->call.deadline <= now) {
+    at->status = Status(Code::kTimeout, "timed out waiting for the node that owns this cache key");
+  } else if (at->status =
+                 store_.refusal(id, request, ports_.place_of(id, request.region), ports_.wall());
+             !at->status.ok()) {
+    step = ServeResult::kChanged;  // may unblock later requests
+  } else if (!request.changes()) {
+    serve_read(id, *at);
+  } else if (!is_blocked && try_change(id, *at, now)) {
+    step = ServeResult::kChanged;
+  } else {
+    return ServeResult::kWaits;
+  }
+  if (at->is_open && home_.watches(id)) {
+    home_.withdraw(id, at->ticket);
+  }
+  if (request.changes()) {
+    const auto changes = group.changes.find(request.key);
+    if (--changes->second == 0) {
+      group.changes.erase(changes);
+    }
+  }
+  finished.splice(finished.end(), group.queue, at);
+  return step;
+}
+
+void HomeCallQueue::serve_read(GroupId id, WaitingCall& waiting) {
+  const Stamp wall = ports_.wall();
+  const HomeRequest& request = waiting.request;
+  const HomeAnswer found = store_.get(id, request, wall);
+  const bool is_known =
+      found.state == HomeAnswer::KeyState::kValue || found.state == HomeAnswer::KeyState::kAbsent;
+  coherence::FillHeader fill;
+  if (is_known && ports_.may_be_kept(id)) {
+    const Duration left = found.expires == Stamp::never() ? coherence::CacheableResponse::kForever
+                                                          : found.expires - wall;
+    fill = make_fill_(id, {coherence::line_of_key(request.region, request.key), left},
+                      waiting.call.keeper);
+  }
+  if (fill.keep) {
+    store_.was_given(id, request);
+  }
+  coherence::encode(fill, waiting.answer);
+  coherence::encode(found, waiting.answer);
+}
+
+bool HomeCallQueue::try_change(GroupId id, WaitingCall& waiting, Instant now) {
+  const HomeRequest& request = waiting.request;
+  const Stamp wall = ports_.wall();
+  const HomeStore::WriteReadiness readiness = store_.check(id, request, wall);
+  // A write-back ("dirty") value exists only on this node until it is saved. To give this node time
+  // to save it, a new leader waits for the cache lease duration that it finds in the Raft log. So
+  // delay such a write until that duration is logged, which may_be_kept() checks.
+  if (readiness == HomeStore::WriteReadiness::kBusy ||
+      (request.is_dirty() && !ports_.may_be_kept(id))) {
+    return false;
+  }
+  if (readiness == HomeStore::WriteReadiness::kReady && home_.watches(id)) {
+    if (!waiting.is_open) {
+      waiting.is_open = true;
+      if (request.sweeps()) {
+        waiting.ticket = home_.begin_write(id, {.everything = true}, now);
+      } else {
+        waiting.ticket = home_.begin_write(
+            id, {.lines = {coherence::line_of_key(request.region, request.key)}}, now);
+      }
+    }
+    if (!home_.may_propose(id, waiting.ticket, now)) {
+      return false;
+    }
+  }
+  coherence::encode(store_.apply(id, request, wall), waiting.answer);
+  return true;
+}
+
+}  // namespace quorate::node

@@ -1,0 +1,218 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of requests for values that live in a leader's memory, while other nodes cache them.
+#include "node/cache/home_call_queue.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+namespace quorate::node {
+namespace {
+
+using coherence::HomeAnswer;
+using coherence::HomeRequest;
+using Verb = HomeRequest::Verb;
+
+constexpr GroupId kLed(2);
+constexpr NodeId kHomeNode(1);
+constexpr NodeId kReaderNode(2);
+
+class Ports final : public CacheProtocolHost {
+ public:
+  bool is_certain(GroupId) override { return certain; }
+  void send(NodeId, const coherence::Message&) override {}
+  void fetch(const state::Query&, state::Done) override {}
+  void change(const state::Query&, state::Done) override {}
+  void go_on(GroupId) override {}
+  bool leads(GroupId) const override { return true; }
+  bool knows_earlier_leaders(GroupId) override { return true; }
+  coherence::RegionEpoch place_of(GroupId, uint32_t) const override { return {}; }
+  bool may_be_kept(GroupId) override { return true; }
+  Instant now() const override { return clock; }
+  Stamp wall() const override {
+    ++clock_reads;
+    return Stamp::from_millis(clock.nanos() / 1'000'000);
+  }
+
+  bool certain = true;
+  Instant clock = Instant() + Duration::seconds(10);
+  mutable size_t clock_reads = 0;  // counts how often requests are examined
+};
+
+class HomeCallsTest : public ::testing::Test {
+ protected:
+  HomeCallsTest() {
+    EXPECT_TRUE(calls.restart(kLed, Term(1)).empty());
+    home.begin(kLed, Instant());
+  }
+
+  // Submits the request. Its result is appended to `printed` when it arrives.
+  void say(const HomeRequest& request, Duration timeout = Duration::seconds(1)) {
+    HomeCall call{.group = kLed,
+                  .body = {},
+                  .changes = request.changes(),
+                  .deadline = ports.clock + timeout,
+                  .keeper = kReaderNode,
+                  .done = {}};
+    coherence::encode(request, call.body);
+    call.done = [this, reads = !request.changes()](const Status& status, std::string_view answer,
+                                                   const state::AnswerOrigin&) {
+      if (!status.ok()) {
+        printed += std::string(row_of(status.code()).name) + " ";
+        return;
+      }
+      const bool is_kept = reads && coherence::take_fill(answer)->keep;
+      const HomeAnswer found = *coherence::decode_home_answer(answer);
+      number = found.number;
+      printed += reads ? std::string(found.value) + (is_kept ? "+ " : "- ")
+                       : (found.is_done ? "done " : "refused ");
+    };
+    calls.submit(std::move(call));
+  }
+  void get() { say({.verb = Verb::kGet, .region = 1, .key = "k"}); }
+  void put(std::string_view value) {
+    say({.verb = Verb::kPut, .region = 1, .key = "k", .value = value});
+  }
+  void acknowledge() {
+    for (const coherence::CacheHome::OutgoingInvalidation& sending : home.take_sendings()) {
+      home.acknowledged(sending.to, {sending.invalidation.number, sending.invalidation.group});
+    }
+    calls.advance(kLed);
+  }
+  std::string heard() { return std::exchange(printed, {}); }
+
+  Ports ports;
+  coherence::CacheHome home{{}};
+  HomeCallQueue calls{
+      ports, home, kHomeNode,
+      [this](GroupId group, const coherence::CacheableResponse& answer, NodeId reader) {
+        (void)home.renew(reader, {}, ports.clock, ports);
+        const auto session = home.keep(group, answer.line, reader, ports.clock);
+        return coherence::FillHeader{.keep = session.has_value()};
+      }};
+  std::string printed;
+  uint64_t number = 0;
+};
+
+TEST_F(HomeCallsTest, a_write_waits_for_the_nodes_that_cache_the_value) {
+  put("1");
+  EXPECT_EQ(heard(), "done ") << "nobody holds it";
+  get();
+  EXPECT_EQ(heard(), "1+ ");
+  put("2");
+  get();
+  EXPECT_EQ(heard(), "1- ") << "the old value, and not to be kept";
+  acknowledge();
+  EXPECT_EQ(heard(), "done ");
+  get();
+  EXPECT_EQ(heard(), "2+ ");
+}
+
+TEST_F(HomeCallsTest, a_write_waits_for_an_unresponsive_holder_until_its_lease_expires) {
+  put("1");
+  get();
+  put("2");
+  EXPECT_EQ(heard(), "done 1+ ");
+  ports.clock = ports.clock + Duration::millis(149);
+  calls.advance_all();
+  EXPECT_EQ(heard(), "");
+  ports.clock = ports.clock + Duration::millis(2);
+  calls.advance_all();
+  EXPECT_EQ(heard(), "done ");
+}
+
+TEST_F(HomeCallsTest, a_new_request_costs_the_same_however_many_wait) {
+  constexpr size_t kWaiting = 1'000;
+  const coherence::RegionOptions room{.entries_max = 1, .bytes_max = 1'000};
+  for (size_t at = 0; at <= kWaiting; ++at) {
+    const std::string key = "k" + std::to_string(at);
+    say({.verb = Verb::kPut, .region = 1, .key = key, .unsaved_of = "later", .room = room});
+  }
+  EXPECT_EQ(heard(), "done ") << "the others wait for room";
+  EXPECT_LE(ports.clock_reads, 3 * kWaiting);
+  for (size_t at = 0; at < kWaiting; ++at) {
+    say({.verb = Verb::kPut, .region = 1, .key = "k1", .unsaved_of = "later", .room = room});
+  }
+  EXPECT_LE(ports.clock_reads, 4 * kWaiting);
+  for (size_t at = 0; at < kWaiting; ++at) {
+    say({.verb = Verb::kPut, .region = 1, .key = "k0", .unsaved_of = "later", .room = room});
+  }
+  EXPECT_EQ(heard().size(), kWaiting * std::string("done ").size()) << "this key has room";
+  EXPECT_LE(ports.clock_reads, 7 * kWaiting);
+  ports.clock = ports.clock + Duration::seconds(1);
+  calls.advance_all();
+  EXPECT_EQ(heard().size(), 2 * kWaiting * std::string("timeout ").size());
+  EXPECT_TRUE(calls.empty());
+}
+
+TEST_F(HomeCallsTest, changes_of_a_key_keep_their_order) {
+  put("1");
+  get();
+  put("2");
+  put("3");
+  get();
+  EXPECT_EQ(heard(), "done 1+ 1- ");
+  acknowledge();
+  get();
+  EXPECT_EQ(heard(), "done done 3+ ");
+}
+
+TEST_F(HomeCallsTest, cache_requests_wait_until_leadership_is_confirmed) {
+  ports.certain = false;
+  put("1");
+  get();
+  EXPECT_EQ(heard(), "");
+  ports.certain = true;
+  calls.advance_all();
+  EXPECT_EQ(heard(), "done 1+ ");
+  ports.certain = false;
+  get();
+  ports.clock = ports.clock + Duration::seconds(1);
+  calls.advance_all();
+  EXPECT_EQ(heard(), "timeout ");
+}
+
+TEST_F(HomeCallsTest, a_new_leader_waits_for_the_cache_leases_of_its_predecessor) {
+  home.end(kLed, ports.clock);
+  EXPECT_TRUE(calls.restart(kLed, Term(2)).empty());
+  home.begin(kLed, ports.clock + Duration::millis(150));
+  get();
+  put("1");
+  EXPECT_EQ(heard(), "") << "reads wait, too: another node may still have a value";
+  ports.clock = ports.clock + Duration::millis(150);
+  calls.advance_all();
+  EXPECT_EQ(heard(), "- done ");
+}
+
+TEST_F(HomeCallsTest, waiting_requests_are_redirected_to_the_next_leader) {
+  put("1");
+  get();
+  put("2");
+  EXPECT_EQ(heard(), "done 1+ ");
+  home.end(kLed, ports.clock);
+  const std::vector<HomeCall> left = calls.restart(kLed, Term());
+  EXPECT_EQ(heard(), "");
+  ASSERT_EQ(left.size(), 1u);
+  EXPECT_TRUE(left[0].changes);
+  EXPECT_TRUE(calls.empty());
+}
+
+TEST_F(HomeCallsTest, a_claim_on_a_key_waits_for_the_previous_claim) {
+  const HomeRequest claim{
+      .verb = Verb::kClaim, .region = 1, .key = "k", .ttl = Duration::seconds(5), .waits = true};
+  say(claim);
+  const uint64_t first = number;
+  say(claim);
+  EXPECT_EQ(heard(), "done ");
+  say({.verb = Verb::kRemove,
+       .region = 1,
+       .key = "k",
+       .condition = HomeRequest::Condition::kNumber,
+       .number = first});
+  EXPECT_EQ(heard(), "done done ");
+  EXPECT_GT(number, first);
+}
+
+}  // namespace
+}  // namespace quorate::node

@@ -1,0 +1,238 @@
+// SPDX-License-Identifier: Apache-2.0
+// RequestDispatcher: routes each command or query to a replica that can serve it, on this node or
+// another. Requests first pass the LargeRequestPacer, which throttles large ones.
+//
+//   a client of this node --\                        /--> this node can serve it: its Group
+//                            >-> LargeRequestPacer -+---> a command with kOwnSession: Retrier
+//   another node -----------/                        \--> any other request: Forwarder
+#pragma once
+
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/function.h"
+#include "base/ids.h"
+#include "node/replica/bootstrapper.h"
+#include "node/replica/turn_scheduler.h"
+#include "node/request/forward.h"
+#include "node/request/pacer.h"
+#include "node/runtime/context.h"
+#include "node/serving/cache_gate.h"
+#include "node/serving/read_index_queue.h"
+#include "node/serving/response_windows.h"
+#include "node/serving/timeouts.h"
+#include "node/serving/upcalls.h"
+#include "rpc/rpc_endpoint.h"
+
+namespace quorate::node {
+
+// Lets a node without a replica of a group learn that the group has applied an
+// entry, for example to wake a client that waits for a change.
+//
+// A query may ask for a notification (ReadMode::wants_notification). The node that serves it
+// records the sender, and sends one notification after the group's next entry. The sender then
+// notifies its listeners, as if a local replica had applied that entry.
+//
+//   sender                                          node with a replica
+//   expect(group)           ------- query ------->  promise(group, sender)
+//   on_notification(group)  <--- notification ----  on_applied(group)
+//
+// The serving node calls promise() before it runs the query, so that it cannot miss an entry
+// applied in between. Promises are kept only in memory, and a crash loses them. So when the
+// connection to a peer breaks, the querying node acts as if it had received a notification for
+// every group.
+class RemoteApplyNotifier final : private state::AppliedListener {
+ public:
+  using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
+
+  // This object registers with `listeners` and never unregisters, so `listeners` must not deliver
+  // events after this object is destroyed.
+  RemoteApplyNotifier(ApplyListeners& listeners, Send send)
+      : listeners_(listeners), send_(std::move(send)) {}
+
+  void promise(GroupId group, NodeId peer);
+
+  void expect(GroupId group);
+  void on_notification(GroupId group) {
+    if (expected_.contains(group)) {
+      listeners_.note_applied(group);
+    }
+  }
+  void on_link_down() {
+    for (const GroupId group : expected_) {
+      listeners_.note_applied(group);
+    }
+  }
+
+ private:
+  void on_applied(GroupId group) override {
+    if (const auto due = promised_.extract(group); !due.empty()) {
+      for (const NodeId peer : due.mapped()) {
+        send_(peer, group);
+      }
+    }
+  }
+
+  ApplyListeners& listeners_;
+  Send send_;
+  std::map<GroupId, std::set<NodeId>> promised_;
+  // The groups about whose next entry this node has asked a peer to notify it. A group is never
+  // removed, because several queries and notifications for it may be in flight.
+  std::set<GroupId> expected_;
+  bool is_listening_ = false;
+};
+
+class Group;
+class PeerOutboxes;
+class Peers;
+class Replicas;
+class TurnScheduler;
+
+class RequestDispatcher final : public RequestRerouter,
+                                private ForwarderDelegate,
+                                private LargeRequestPacer::Delegate {
+ public:
+  struct Dependencies {
+    Replicas& replicas;
+    Peers& peers;
+    TurnScheduler& turns;
+    const Bootstrapper& bootstrapper;
+    const Status& failure;  // the node's fatal disk error; no replica serves once it is set
+    // These two references are only passed on, to rpc::RpcEndpoint and RemoteApplyNotifier.
+    PeerOutboxes& outboxes;
+    ApplyListeners& listeners;
+  };
+
+  RequestDispatcher(const Environment& world, Context& context, const Dependencies& deps,
+                    uint64_t incarnation);
+
+  // ---- from the clients of this node; see state::Proposer -------------------------------------
+  void propose(const state::Command& command, state::Done&& done);
+  void query(const state::Query& query, state::Done done);
+  // Routes a request that is not written to the log, such as a query or a client's heartbeat.
+  // Unlike query(), this function does not throttle large requests.
+  void read(ForwardKind kind, const state::Query& query, state::Done done);
+  [[nodiscard]] state::LocalReadView read_here(GroupId id, state::ServiceId service,
+                                               state::ReadMode mode);
+  static constexpr char kRightsUnconfirmed[] =
+      "this node cannot confirm that its list of users and tokens is current; try another node";
+  // With access control, a node that has not heard from the meta group for a while may have
+  // admitted clients whose rights were revoked. After `until`, it therefore refuses its clients'
+  // requests, except eventual reads of data that it had before. By default, it never refuses.
+  void serve_clients_until(Instant until) { serves_clients_until_ = until; }
+  [[nodiscard]] bool refuses_clients() const {
+    return serves_clients_until_ != Instant::never() &&
+           context_.clock.now() >= serves_clients_until_;
+  }
+  // Reports a request that has waited for the group and then failed. If that counts (timeouts.h),
+  // a LastTimedOutRequest is recorded, possibly after a round trip to the leader.
+  void note_timeout(GroupId id, const TimedOutRequest& request);
+
+  // ---- from its groups; see RequestRerouter -----------------------------------------------------
+  void take_back(GroupId id, const state::BatchCommand& command, state::Done done,
+                 ReroutedCommand how) override;
+  void hand_on(GroupId id, WaitingRead waiting) override;
+  void outcome_known(GroupId id) override { forwarder_.go_on(id); }
+  [[nodiscard]] Term term_led(GroupId id) const override;
+  [[nodiscard]] ResponseWindows::Link link_to(NodeId peer) override {
+    return outbox_.progress(peer);
+  }
+  [[nodiscard]] ResponseWindows& windows() override { return windows_; }
+
+  // ---- questions about a node -------------------------------------------------------------------
+  // Sends a request that is addressed to a peer node, not to a Raft group. The peer passes the
+  // bytes to the handler from set_query_handler(). `done` is called once and asynchronously, with
+  // kUnavailable if the peer has no handler.
+  using Told = UniqueFunction<void(const Status&, std::string_view answer)>;
+  void ask(NodeId peer, std::string_view question, Duration timeout, Told done);
+  void set_query_handler(UniqueFunction<std::string(std::string_view question)> query_handler) {
+    query_handler_ = std::move(query_handler);
+  }
+
+  // ---- for the node -----------------------------------------------------------------------------
+  // Sets the callback that looks up, in the cluster map, which nodes have a replica of a group.
+  void set_routes(UniqueFunction<std::vector<NodeId>(GroupId)> routes) {
+    routes_ = std::move(routes);
+  }
+  [[nodiscard]] rpc::RpcEndpoint& calls() { return calls_; }
+  void on_link(NodeId peer, bool up);
+  void leader_changed() {
+    forwarder_.leader_changed();
+    retrier_.leader_changed();
+  }
+  void tick() {
+    forwarder_.tick(context_.now);
+    retrier_.tick(context_.now);
+  }
+  // Fails the requests that wait for a leader.
+  void refuse_waiting(const Status& status) {
+    forwarder_.refuse_all(status);
+    retrier_.refuse_waiting(status);
+  }
+  // True if no request is waiting, so that tick() has nothing to do.
+  [[nodiscard]] bool is_idle() const { return forwarder_.parked() == 0 && retrier_.is_idle(); }
+
+ private:
+  // The implementation of ForwarderDelegate.
+  [[nodiscard]] bool serve_here(ForwardedRequest& request) override;
+  [[nodiscard]] bool outcome_open(GroupId id) override;
+  void overtake(GroupId id) override;
+  [[nodiscard]] NodeId leader_of(GroupId id) override;
+  [[nodiscard]] bool peer_alive(NodeId peer) const override;
+  [[nodiscard]] Duration round_trip() const override;
+  [[nodiscard]] std::vector<NodeId> holders_of(GroupId id) override;
+  [[nodiscard]] NodeId nearer_holder_of(GroupId id) override;
+  void call(NodeId target, std::string request, Duration timeout, Told done) override;
+  [[nodiscard]] Instant now() const override { return context_.clock.now(); }
+
+  // The implementation of LargeRequestPacer::Delegate.
+  [[nodiscard]] bool leads(GroupId id) const override;
+  [[nodiscard]] state::LocalReadView peek(GroupId id, state::ServiceId service,
+                                          bool must_rest) override;
+  void pass(std::unique_ptr<ForwardedRequest> request) override;
+
+  // Returns the local replica if it can propose the command now, or null if the command must be
+  // forwarded.
+  [[nodiscard]] Group* taker_of(const state::Command& command) const;
+  // Like serve_here(), for a cache value that exists only in the leader's memory.
+  [[nodiscard]] bool serve_from_memory(CacheGate& gate, ForwardedRequest& request) const;
+  void on_call(NodeId from, std::string_view bytes, rpc::RpcEndpoint::ResponseHandle answer);
+  void forward(std::unique_ptr<ForwardedRequest> command);
+  // True if refuses_clients() applies to a read, because the group may have newer data than this
+  // node had when it last heard of the users' rights.
+  [[nodiscard]] bool refuses_read(GroupId id, state::ReadMode mode) const;
+  [[nodiscard]] Status check_attempt(const ForwardedRequest& request) const override;
+  void recheck_on_completion(const state::Query& query, state::Done& done) const;
+  void refuse_client(GroupId id, state::Done& done) const;
+  void watch_for_timeout(ForwardedRequest& command);
+  void send_notification(NodeId peer, GroupId id);
+  // Returns the consistency for a local read: normally `asked`, but eventual if the group has had
+  // no leader for a while and Options::minority_reads allows stale reads.
+  [[nodiscard]] state::ReadMode mode_of(GroupId id, state::ServiceId service,
+                                        state::ReadMode asked) const;
+
+  Context& context_;
+  const state::Registry& registry_;
+  Replicas& replicas_;
+  Peers& peers_;
+  TurnScheduler& turns_;
+  const Status& failure_;
+  const Bootstrapper& bootstrapper_;
+  rpc::Outbox& outbox_;
+  ResponseWindows windows_{ResponseWindows::kNodeBytes};
+  rpc::RpcEndpoint calls_;
+  Forwarder forwarder_;
+  Retrier retrier_;
+  LargeRequestPacer pacer_;
+  RemoteApplyNotifier notifications_;
+  Instant serves_clients_until_ = Instant::never();
+  UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
+  UniqueFunction<std::string(std::string_view)> query_handler_;
+};
+
+}  // namespace quorate::node

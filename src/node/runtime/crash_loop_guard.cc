@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/runtime/crash_loop_guard.h"
+
+#include <algorithm>
+
+namespace quorate::node {
+namespace {
+
+constexpr uint32_t kCrashesToHalt = 2;
+// This is added to the boot ID in CrashFile::valid_for. A release with another layout thus ignores
+// the file, and also invalidates it, which is necessary because it does not maintain our marks.
+constexpr uint64_t kCrashFileLayout = 1;
+// The value of CrashFile::valid_for after a clean stop. The file is then valid after a reboot too.
+constexpr uint64_t kValidForAnyBoot = UINT64_MAX - kCrashFileLayout;
+
+// The guard with which the signal handler notes a crash while an entry is being applied (see
+// CrashLoopGuard::ApplyScope). It is thread-local because a signal handler cannot be given
+// arguments.
+thread_local const CrashLoopGuard* volatile guard_in_scope = nullptr;
+thread_local volatile uint64_t index_in_scope = 0;
+
+CrashFile::CrashRecord* crash_record_of(GroupId id, CrashFile* file) {
+  if (file == nullptr || id.value() >= file->groups.size()) {
+    return nullptr;
+  }
+  return &file->groups[id.value()];
+}
+
+}  // namespace
+
+void CrashFile::bind_to(uint64_t file_identity) {
+  for (CrashRecord& record : groups) {
+    if (identity != 0 && identity != file_identity && record.mark.entry != 0) {
+      record.mark = {};
+    }
+  }
+  identity = file_identity;
+}
+
+// Counts a crash for each log entry that the previous process was applying when it died. The file
+// is memory-mapped. Unused records are left untouched, so that their pages stay clean and the
+// kernel need not write them to disk.
+void CrashFile::on_start(uint64_t current_boot) {
+  const bool is_synced = valid_for == kValidForAnyBoot;
+  const bool is_valid = is_synced || valid_for == current_boot + kCrashFileLayout;
+  for (CrashRecord& record : groups) {
+    if (record.running == 0 && record.suspect == 0 && record.mark.entry == 0) {
+      continue;
+    }
+    if (current_boot == 0 && !is_synced) {
+      record.mark = {};  // a reboot cannot be ruled out
+    }
+    if (!is_valid) {
+      record = {};
+    } else if (record.running != 0) {
+      if (record.running != record.suspect) {
+        record.suspect = record.running;
+        record.command = 0;
+        record.crashes = 0;
+      }
+      record.running = 0;
+      ++record.crashes;
+    }
+  }
+  valid_for = current_boot + kCrashFileLayout;
+}
+
+void CrashFile::on_clean_stop(const Options::Sync& sync) {
+  for (CrashRecord& record : groups) {
+    if (record.crashes >= kCrashesToHalt) {
+      record.crashes = kCrashesToHalt - 1;
+    }
+  }
+  if (sync().ok()) {
+    valid_for = kValidForAnyBoot;
+    (void)sync();
+  }
+}
+
+CrashLoopGuard::ApplyScope::ApplyScope(const CrashLoopGuard& guard, Index index) {
+  index_in_scope = index.value();
+  guard_in_scope = &guard;
+}
+
+CrashLoopGuard::ApplyScope::~ApplyScope() { guard_in_scope = nullptr; }
+
+void CrashLoopGuard::on_fatal_signal() {
+  if (const CrashLoopGuard* const guard = guard_in_scope; guard != nullptr && guard->record_) {
+    guard->record_->running = index_in_scope;
+    save_marks(guard->context_);
+  }
+}
+
+void CrashLoopGuard::save_marks(const Context& context) {
+  for (CompletionWatermark* const mark : context.completion_marks) {
+    mark->save();
+  }
+}
+
+CrashLoopGuard::CrashLoopGuard(GroupId id, Context& context, Index last)
+    : id_(id),
+      context_(context),
+      record_(crash_record_of(id, context.options.crash_file)),
+      mark_(record_ == nullptr ? nullptr : &record_->mark) {
+  context.completion_marks.insert(&mark_);
+  if (record_ != nullptr) {
+    // SIGKILL runs no signal handler, so during log replay each entry is noted in the crash file
+    // before it is applied. Continue that at least up to the entry suspected of the last crash.
+    // That entry may lie beyond the end of the log, because a follower can apply an entry before it
+    // is durable.
+    watched_until_ = std::max(last, Index(record_->suspect));
+  }
+  for (const SkippedCommand& skip : context.skips) {
+    if (skip.command.group == id) {
+      watched_until_ = std::max(watched_until_, skip.command.index);
+    }
+  }
+  if (!watches(mark_.entry())) {
+    mark_.erase_saved();  // otherwise the first new entry would have to write to the file
+  }
+}
+
+CrashLoopGuard::~CrashLoopGuard() {
+  stop_recording();
+  context_.completion_marks.erase(&mark_);
+}
+
+std::optional<CommandId> CrashLoopGuard::suspect() const {
+  if (record_ == nullptr || record_->suspect == 0) {
+    return std::nullopt;
+  }
+  return CommandId{id_, Index(record_->suspect), record_->command};
+}
+
+bool CrashLoopGuard::must_wait(Index index) const {
+  return is_suspect(index) && context_.applies_suspect.value_or(id_) != id_;
+}
+
+bool CrashLoopGuard::must_halt(Index index) const {
+  return is_suspect(index) && record_->crashes >= kCrashesToHalt && !is_retrying_ &&
+         !skips(index, record_->command);
+}
+
+std::optional<CommandId> CrashLoopGuard::unconfirmed_skip(Index index) const {
+  for (const SkippedCommand& skip : context_.skips) {
+    if (!skip.is_confirmed && skip.command.group == id_ && skip.command.index == index) {
+      return skip.command;
+    }
+  }
+  return std::nullopt;
+}
+
+bool CrashLoopGuard::skips(Index index, uint32_t command) const {
+  return std::ranges::count(context_.skips, SkippedCommand{{id_, index, command}, true}) != 0;
+}
+
+bool CrashLoopGuard::must_step(Index index) const {
+  return is_suspect(index) || std::ranges::any_of(context_.skips, [&](const SkippedCommand& skip) {
+           return skip.command.group == id_ && skip.command.index == index;
+         });
+}
+
+void CrashLoopGuard::record(Index index, uint32_t command) {
+  if (record_ == nullptr) {
+    return;
+  }
+  progress_ = ApplyProgress::kRecorded;
+  record_->running = index.value();
+  if (index >= mark_.entry()) {
+    mark_.save();
+  }
+  if (is_suspect(index)) {
+    record_->command = command;
+    context_.applies_suspect = id_;
+  }
+}
+
+void CrashLoopGuard::on_pause(Index index, Instant now) {
+  if (progress_ == ApplyProgress::kNone) {
+    progress_ = ApplyProgress::kPaused;
+    paused_at_ = now;
+  } else if (progress_ == ApplyProgress::kPaused && now - paused_at_ >= kLongEntry) {
+    record(index, 0);
+  }
+}
+
+void CrashLoopGuard::end_entry() {
+  if (progress_ == ApplyProgress::kRecorded && record_->running == record_->suspect) {
+    record_->suspect = 0;
+    record_->crashes = 0;
+    is_retrying_ = false;
+  }
+  stop_recording();
+}
+
+void CrashLoopGuard::stop_recording() {
+  if (progress_ == ApplyProgress::kRecorded) {
+    record_->running = 0;
+  }
+  progress_ = ApplyProgress::kNone;
+  if (context_.applies_suspect == id_) {
+    context_.applies_suspect.reset();
+  }
+}
+
+void CrashLoopGuard::on_halt(Instant now, std::optional<CommandId> awaited_skip) {
+  halted_at_ = now;
+  awaited_skip_ = awaited_skip;
+  mark_.save();
+}
+
+bool CrashLoopGuard::begin_retry(Instant now) {
+  if (awaited_skip_.has_value()) {
+    const bool is_confirmed = skips(awaited_skip_->index, awaited_skip_->position);
+    if (is_confirmed) {
+      cancel_retry();
+    }
+    return is_confirmed;
+  }
+  if (halted_at_ == Instant::never() || record_->crashes != kCrashesToHalt ||
+      now - halted_at_ < kRetryAfter) {
+    return false;
+  }
+  halted_at_ = Instant::never();
+  is_retrying_ = true;
+  return true;
+}
+
+}  // namespace quorate::node

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/storage/flush_wait_queue.h"
+
+#include <gtest/gtest.h>
+
+#include "base/time.h"
+
+namespace quorate::node {
+namespace {
+
+TEST(flushes, a_flush_covers_only_what_was_added_before_it_began) {
+  FlushWaitQueue flushes;
+  std::vector<raft::Message> after(2);
+  flushes.add({GroupId(1)}, after);
+  EXPECT_TRUE(after.empty());
+  flushes.begin(Instant());
+  flushes.add({GroupId(2)});
+  flushes.end();
+  ASSERT_EQ(flushes.covered().groups.size(), 1u);
+  EXPECT_EQ(flushes.covered().groups[0].messages, 2u);
+  flushes.clear();
+  flushes.begin(Instant());
+  ASSERT_EQ(flushes.covered().groups.size(), 1u);
+  EXPECT_EQ(flushes.covered().groups[0].group, GroupId(2));
+  EXPECT_TRUE(flushes.covered().messages.empty());
+  EXPECT_FALSE(flushes.is_wanted());
+}
+
+TEST(flushes, a_slow_flush_is_not_awaited_and_a_very_slow_one_counts_as_hung) {
+  FlushWaitQueue flushes;
+  flushes.begin(Instant());
+  flushes.add({GroupId(1)});
+  const auto any = [](const FlushWaitQueue::WaitingGroup&) { return true; };
+  EXPECT_TRUE(flushes.is_worth_waiting_for(Instant()));
+  EXPECT_FALSE(flushes.is_worth_waiting_for(Instant() + FlushWaitQueue::kWorthWaiting));
+  EXPECT_FALSE(flushes.hangs(Instant() + FlushWaitQueue::kWorthWaiting, any));
+  EXPECT_TRUE(flushes.hangs(Instant() + FlushWaitQueue::kHangs, any));
+}
+
+TEST(flush_times, only_many_recent_slow_flushes_make_a_disk_slow) {
+  FlushLatencies times;
+  const Instant now = Instant() + Duration::seconds(1);
+  for (size_t count = 0; count < FlushLatencies::kSamples; ++count) {
+    EXPECT_EQ(times.typical(now), Duration());
+    times.add(Duration::millis(1), now);
+  }
+  for (size_t count = 0; count <= FlushLatencies::kSamples / 2; ++count) {
+    EXPECT_EQ(times.typical(now), Duration::millis(1));
+    times.add(Duration::millis(100), now);
+  }
+  EXPECT_EQ(times.typical(now), Duration::millis(100));
+  EXPECT_EQ(times.typical(now + FlushLatencies::kWindow * 2), Duration());
+}
+
+}  // namespace
+}  // namespace quorate::node

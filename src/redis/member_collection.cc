@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/member_collection.h"
+
+#include <algorithm>
+#include <map>
+#include <numeric>
+#include <utility>
+
+#include "base/hash.h"
+#include "base/limits.h"
+
+namespace quorate::redis {
+namespace {
+
+constexpr uint64_t kPackedCountMax = 128;
+// The maximum `count` argument of commands such as SRANDMEMBER. Each element takes at least six
+// bytes in RESP, so a larger count would exceed the size limit of a reply.
+constexpr uint64_t kRandomCountMax = limits::kRedisReplyBytesMax / 6;
+
+}  // namespace
+
+std::string member_row(std::string_view member) {
+  std::string row;
+  row.reserve(sizeof(uint32_t) + member.size());
+  append_member_row(member, row);
+  return row;
+}
+
+void append_member_row(std::string_view member, std::string& out) {
+  append_big_endian(hash64(member), out, sizeof(uint32_t));
+  out.append(member);
+}
+
+compact::MemberIterator MemberCollection::scan() const {
+  call().maybe_yield(1 + count / 8);
+  return {fields, score_bytes()};
+}
+
+std::optional<std::string_view> MemberCollection::find(std::string_view member) const {
+  if (has_rows()) {
+    return members.find(member_row(member));
+  }
+  compact::MemberIterator at = scan();
+  if (!at.find(member)) {
+    return std::nullopt;
+  }
+  return at.score();
+}
+
+void MemberCollection::put(std::string_view member, std::string_view score,
+                           std::optional<std::string_view> old) {
+  if (old.has_value() && has_rows()) {
+    order.erase(std::string(*old).append(member));
+    return put_rows(member, score);
+  }
+  if (old.has_value()) {
+    erase(member, *old);
+  }
+  ++count;
+  if (!has_rows()) {
+    forget_decoded_rows();
+    if (count <= compact::kCountMax &&
+        fields.size() + member.size() + score.size() < compact::kBytesMax) {
+      call().maybe_yield(2 + count / 8);
+      return compact::insert(fields, member, score);
+    }
+    const std::string encoded = std::exchange(fields, {});
+    for (compact::MemberIterator at(encoded, score_bytes()); at.next();) {
+      put_rows(at.member(), at.score());
+    }
+  }
+  put_rows(member, score);
+}
+
+void MemberCollection::put_rows(std::string_view member, std::string_view score) const {
+  members.put(member_row(member), score);
+  if (!score.empty()) {
+    order.put(std::string(score).append(member), {});
+  }
+}
+
+void MemberCollection::erase(std::string_view member, std::string_view score) {
+  if (has_rows()) {
+    members.erase(member_row(member));
+    if (!score.empty()) {
+      order.erase(std::string(score).append(member));
+    }
+  } else if (compact::MemberIterator at = scan(); at.find(member)) {
+    fields.erase(at.offset(), at.size());
+    forget_decoded_rows();
+  }
+  --count;
+}
+
+GlobPattern::GlobPattern(Call& call, std::string_view text) : call_(&call), bytes_(text.size()) {
+  if (text != "*") {
+    glob_ = Glob::compile(text);
+    Call::require(glob_.has_value(), kPatternTooLong);
+    call.maybe_yield(steps_to_compile(bytes_));
+  }
+}
+
+bool GlobPattern::matches(std::string_view name) const {
+  call_->maybe_yield(steps_to_match(bytes_, name.size()));
+  return !glob_.has_value() || glob_->matches(name);
+}
+
+// Redis parses a cursor with strtoul(), which accepts a sign and an empty string.
+uint64_t scan_cursor(const Call& call, size_t at) {
+  std::string_view text = call[at];
+  const bool is_negative = text.size() > 1 && text.front() == '-';
+  text.remove_prefix(is_negative || (text.size() > 1 && text.front() == '+') ? 1 : 0);
+  uint64_t cursor = 0;
+  Call::require(text.empty() || read_whole(text, cursor), "ERR invalid cursor");
+  return is_negative ? -cursor : cursor;
+}
+
+ScanOptions scan_options(Call& call, size_t at, bool has_type) {
+  ScanOptions options{GlobPattern(call, "*")};
+  for (; at < call.size(); at += 2) {
+    if (call.is(at, "count")) {
+      const int64_t count = call.integer(at + 1);
+      Call::require(count > 0, kSyntaxError);
+      options.count = static_cast<uint64_t>(count);
+    } else if (call.is(at, "match")) {
+      options.pattern = GlobPattern(call, call[at + 1]);
+    } else if (call.command.name == "hscan" && call.is(at, "novalues")) {
+      --at;  // this option has no value
+    } else {
+      Call::require(has_type && call.is(at, "type"), kSyntaxError);
+      options.type = call[at + 1];
+    }
+  }
+  return options;
+}
+
+bool is_packed(Collection& collection) {
+  bool fits = collection.count <= kPackedCountMax;
+  for (CollectionRows::Cursor at = collection.rows(kMemberTag).first(); fits && at.valid();
+       at.next()) {
+    fits = std::max(member_of(at.name()).size(), at.value().size()) <= kPackedBytesMax;
+  }
+  return fits;
+}
+
+void scan_members(Call& call, Collection& collection, const ScanReplyCallback& write) {
+  const uint64_t cursor = scan_cursor(call, 2);
+  const ScanOptions options = scan_options(call, collection.found() ? 3 : call.size(), false);
+  const bool is_set = call.command.name == "sscan";  // Redis 7.0 never stores a set as a listpack
+  const uint64_t max = !is_set && is_packed(collection) ? kPackedCountMax : options.count;
+  const CollectionRows rows = collection.rows(kMemberTag);
+  std::string begin;
+  append_big_endian(cursor, begin, sizeof(uint32_t));
+  // The reply begins with the next cursor, so find the end of the page first. The cursor is a
+  // member's hash, so a page must not end between two members with the same hash.
+  const uint64_t first = rows.rank(begin);
+  const CollectionRows::Cursor last = rows.at_rank(first + std::min(max, collection.count + 1) - 1);
+  const bool has_more = last.valid() && first + max < collection.count;
+  const uint64_t end = has_more ? read_big_endian(last.name(), sizeof(uint32_t)) + 1 : 1ull << 32;
+  call.reply.array(2);
+  call.reply.bulk(std::to_string(static_cast<uint32_t>(end)));
+  const ReplyWriter::Savepoint mark = call.reply.mark();
+  size_t count = 0;
+  for (CollectionRows::Cursor at = rows.at_rank(first);
+       at.valid() && read_big_endian(at.name(), sizeof(uint32_t)) < end; at.next()) {
+    if (options.pattern.matches(member_of(at.name()))) {
+      count += write(member_of(at.name()), at.value());
+    }
+  }
+  call.reply.array_since(mark, count);
+}
+
+std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
+  const uint64_t wanted =
+      count < 0 ? -static_cast<uint64_t>(count) : std::min(static_cast<uint64_t>(count), size);
+  Call::require(size == 0 || wanted <= kRandomCountMax,
+                "TOOLARGE the response would be too large; ask for less");
+  std::vector<uint64_t> ranks(size == 0 ? 0 : wanted);
+  if (count >= 0 && wanted == size) {
+    std::iota(ranks.begin(), ranks.end(), 0);
+    return ranks;
+  }
+  // A partial Fisher-Yates shuffle. The map only stores the positions that were swapped.
+  std::map<uint64_t, uint64_t> moved;
+  for (uint64_t at = 0; at < ranks.size(); ++at) {
+    call.maybe_yield(count < 0 ? 1 : 8);
+    if (count < 0) {
+      ranks[at] = call.random() % size;
+      continue;
+    }
+    const uint64_t other = at + call.random() % (size - at);
+    const uint64_t here = moved.try_emplace(at, at).first->second;
+    ranks[at] = std::exchange(moved.try_emplace(other, other).first->second, here);
+    moved.erase(at);
+  }
+  return ranks;
+}
+
+}  // namespace quorate::redis

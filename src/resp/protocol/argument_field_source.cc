@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/protocol/argument_field_source.h"
+
+#include <algorithm>
+#include <string>
+
+#include "base/limits.h"
+#include "base/text.h"
+
+namespace quorate::resp {
+
+using verb::Field;
+using verb::FieldInfo;
+using verb::FieldType;
+
+namespace {
+
+// The message has no "ERR " prefix. That is added from the status code when the reply is written.
+Status syntax_error(std::string_view more = {}) {
+  return Status(Code::kInvalidArgument, "syntax error" + std::string(more));
+}
+
+Status not_an_integer() {
+  return Status(Code::kInvalidArgument, "value is not an integer or out of range");
+}
+
+bool read_count(std::string_view text, uint64_t& number) {
+  return read_whole(text, number) && number <= INT64_MAX;
+}
+
+bool has_structs(const FieldInfo& field) {
+  return !field.items.empty() && !field.items.front().name.empty();
+}
+
+// Wraps one argument as an element of a list field. The element can be read as text or as a number.
+class ListItemFieldSource final : public verb::FieldSource {
+ public:
+  explicit ListItemFieldSource(std::string_view word) : word_(word) {}
+  std::optional<std::string_view> text(const Field&) override { return word_; }
+  std::optional<uint64_t> number(const Field&) override {
+    uint64_t number = 0;
+    if (!read_count(word_, number)) {
+      note(not_an_integer());
+    }
+    return number;
+  }
+  std::optional<Duration> duration(const Field&) override { return refuse<Duration>(); }
+  std::optional<bool> flag(const Field&) override { return refuse<bool>(); }
+  void list(const Field&, UniqueFunction<void(FieldSource&)>) override { note(syntax_error()); }
+  void pairs(const Field&, Pairs) override { note(syntax_error()); }
+  Status finish() override { return noted(); }
+
+ private:
+  template <class T>
+  std::optional<T> refuse() {
+    note(syntax_error());
+    return std::nullopt;
+  }
+  const std::string_view word_;
+};
+
+}  // namespace
+
+std::string_view word_of(const FieldInfo& field) {
+  return field.rule->word.empty() ? field.name : field.rule->word;
+}
+
+ArgumentFieldSource::ArgumentFieldSource(Arguments arguments, std::span<const FieldInfo> fields)
+    : fields_(fields) {
+  size_t at = 0;
+  for (const FieldInfo& field : fields) {
+    if (!field.is_required) {
+      continue;
+    }
+    const size_t begin = at;
+    if (field.type == FieldType::kList) {
+      while (at < arguments.size() && option(arguments[at]) == nullptr) {
+        ++at;
+      }
+    } else {
+      at = std::min(at + 1, arguments.size());
+    }
+    given_.push_back({field.name, arguments.subspan(begin, at - begin)});
+  }
+  take_options(arguments.subspan(at));
+}
+
+const FieldInfo* ArgumentFieldSource::option(std::string_view word) const {
+  for (const FieldInfo& field : fields_) {
+    if (!field.is_required && is_word(word, word_of(field))) {
+      return &field;
+    }
+  }
+  return nullptr;
+}
+
+void ArgumentFieldSource::take_options(Arguments arguments) {
+  for (size_t at = 0; at < arguments.size(); ++at) {
+    const FieldInfo* const field = option(arguments[at]);
+    if (field == nullptr) {
+      return note(syntax_error());
+    }
+    const bool has_many = field->type == FieldType::kPairs || field->type == FieldType::kList;
+    if (!has_many && find({.name = field->name}) != nullptr) {
+      return note(syntax_error(", " + std::string(word_of(*field)) + " is given twice"));
+    }
+    const bool is_bare = field->type == FieldType::kFlag && !field->is_optional;
+    uint64_t values = 1;
+    if (is_bare) {
+      values = 0;
+    } else if (field->type == FieldType::kPairs) {
+      values = 2;
+    }
+    if (has_structs(*field) && (++at == arguments.size() || !read_count(arguments[at], values))) {
+      return note(syntax_error());
+    }
+    if (at + values >= arguments.size()) {
+      return note(syntax_error());
+    }
+    given_.push_back({field->name, arguments.subspan(at + 1, values)});
+    at += values;
+  }
+}
+
+const ArgumentFieldSource::NamedArguments* ArgumentFieldSource::find(const Field& field) const {
+  const auto found =
+      std::find_if(given_.begin(), given_.end(),
+                   [&field](const NamedArguments& given) { return given.name == field.name; });
+  if (found == given_.end()) {
+    return nullptr;
+  }
+  return &*found;
+}
+
+std::optional<std::string_view> ArgumentFieldSource::text(const Field& field) {
+  const NamedArguments* const given = find(field);
+  if (given == nullptr || given->words.empty()) {
+    return std::nullopt;
+  }
+  return given->words.front();
+}
+
+std::optional<uint64_t> ArgumentFieldSource::number(const Field& field) {
+  const auto word = text(field);
+  uint64_t number = 0;
+  if (word.has_value() && !read_count(*word, number)) {
+    note(not_an_integer());
+  }
+  if (!word.has_value()) {
+    return std::nullopt;
+  }
+  return number;
+}
+
+std::optional<Duration> ArgumentFieldSource::duration(const Field& field) {
+  const std::optional<uint64_t> millis = number(field);
+  if (millis.has_value() && *millis > static_cast<uint64_t>(limits::kTtlMillisMax)) {
+    note(not_an_integer());
+    return std::nullopt;
+  }
+  if (!millis.has_value()) {
+    return std::nullopt;
+  }
+  return Duration::millis(static_cast<int64_t>(*millis));
+}
+
+std::optional<bool> ArgumentFieldSource::flag(const Field& field) {
+  const NamedArguments* const given = find(field);
+  if (given == nullptr) {
+    return std::nullopt;
+  }
+  if (given->words.empty()) {
+    return true;
+  }
+  const std::string_view choice = field.rule.choice.empty() ? "no|yes" : field.rule.choice;
+  const size_t middle = choice.find('|');
+  const bool is_yes = is_word(given->words.front(), choice.substr(middle + 1));
+  if (!is_yes && !is_word(given->words.front(), choice.substr(0, middle))) {
+    note(syntax_error());
+  }
+  return is_yes;
+}
+
+void ArgumentFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
+  const auto info = std::ranges::find(fields_, field.name, &FieldInfo::name);
+  const auto read = [&](FieldSource&& item) {
+    each(item);
+    note(item.finish());
+  };
+  for (const NamedArguments& given : given_) {
+    if (given.name != field.name) {
+      continue;
+    }
+    if (!info->is_required && has_structs(*info)) {
+      read(ArgumentFieldSource(given.words, info->items));
+      continue;
+    }
+    for (const std::string_view word : given.words) {
+      read(ListItemFieldSource(word));
+    }
+  }
+}
+
+void ArgumentFieldSource::pairs(const Field& field, Pairs each) {
+  for (const NamedArguments& given : given_) {
+    if (given.name == field.name) {
+      each(given.words[0], given.words[1]);
+    }
+  }
+}
+
+}  // namespace quorate::resp

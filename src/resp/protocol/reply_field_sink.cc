@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/protocol/reply_field_sink.h"
+
+#include <string>
+#include <utility>
+
+#include "verb/form.h"
+
+namespace quorate::resp {
+
+using verb::Field;
+
+namespace {
+
+// Finds the cursor for the next page. The cursor is the first field of this page's last item.
+class NextCursorFinder final : public verb::NullFieldSink {
+ public:
+  void begin_object(const Field&) override { is_new_ = true; }
+  void text(const Field&, std::string_view value) override {
+    if (std::exchange(is_new_, false)) {
+      last_ = value;
+    }
+  }
+  void flag(const Field& field, bool value) override {
+    if (field.name == "more") {
+      has_more_ = value;
+    }
+  }
+  [[nodiscard]] std::string_view next() const { return has_more_ ? last_ : std::string_view(); }
+
+ private:
+  std::string_view last_;
+  bool is_new_ = false;
+  bool has_more_ = false;
+};
+
+}  // namespace
+
+void ReplyFieldSink::write_page(const verb::AnyAnswerRef& answer, std::string_view list,
+                                ReplyWriter& reply) {
+  NextCursorFinder end;
+  answer.print(end);
+  reply.array(2);
+  reply.bulk(end.next());
+  write(answer, list, reply);
+}
+
+void ReplyFieldSink::write(const verb::AnyAnswerRef& answer, std::string_view only,
+                           ReplyWriter& reply) {
+  if (only == "ok") {
+    reply.ok();
+    return;
+  }
+  ReplyFieldSink sink(only, reply);
+  sink.open();
+  answer.print(sink);
+  if (only.empty()) {
+    sink.close_map();
+  } else {
+    sink.take_back_unwanted();
+  }
+}
+
+// Some commands reply with only one field of their result (`only_`). The other top-level fields are
+// first written as usual and then removed here, so that the functions that write a field need no
+// special case.
+void ReplyFieldSink::take_back_unwanted() {
+  if (unwanted_ != kNone) {
+    reply_.out().resize(unwanted_);
+    unwanted_ = kNone;
+  }
+}
+
+void ReplyFieldSink::enter(const Field& field, std::string_view suffix) {
+  if (levels_.size() == 1 && !only_.empty()) {
+    take_back_unwanted();
+    unwanted_ = field.name == only_ ? kNone : reply_.out().size();
+  } else if (!field.name.empty()) {
+    ++levels_.back().fields;
+    reply_.bulk(std::string(field.name) + std::string(suffix));
+  }
+}
+
+void ReplyFieldSink::text(const Field& field, std::string_view value) {
+  enter(field);
+  reply_.bulk(value);
+}
+
+void ReplyFieldSink::number(const Field& field, uint64_t value) {
+  enter(field);
+  reply_.integer(static_cast<int64_t>(value));
+}
+
+void ReplyFieldSink::duration(const Field& field, Duration value) {
+  enter(field, "_ms");
+  reply_.integer(value.millis());
+}
+
+void ReplyFieldSink::stamp(const Field& field, Stamp value) {
+  enter(field, "_ms");
+  if (value == Stamp::never()) {
+    reply_.null();
+  } else {
+    reply_.integer(value.millis());
+  }
+}
+
+void ReplyFieldSink::begin_list(const Field& field, size_t size) {
+  enter(field);
+  reply_.array(size);
+  open();
+}
+
+void ReplyFieldSink::begin_pairs(const Field& field, size_t size) {
+  enter(field);
+  reply_.map(size);
+  open();
+}
+
+void ReplyFieldSink::begin_object(const Field& field) {
+  flat_.push_back(!field.name.empty());
+  if (!flat_.back()) {
+    enter(field);
+    open();
+  }
+}
+
+void ReplyFieldSink::end_object() {
+  if (!flat_.back()) {
+    close_map();
+  }
+  flat_.pop_back();
+}
+
+void ReplyFieldSink::close_map() {
+  const OpenObject level = levels_.back();
+  levels_.pop_back();
+  std::string head;
+  ReplyWriter(head, reply_.protocol()).map(level.fields);
+  reply_.out().insert(level.begin, head);
+}
+
+}  // namespace quorate::resp

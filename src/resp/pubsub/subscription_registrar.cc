@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/pubsub/subscription_registrar.h"
+
+#include <algorithm>
+
+#include "base/assert.h"
+#include "redis/command.h"
+#include "state/sessions.h"
+
+namespace quorate::resp {
+
+namespace {
+
+constexpr size_t kBatchRowsMax = 1'000;
+constexpr Duration kRepeatAfter = Duration::millis(100);
+// At shutdown, a node waits this long for the groups to remove its subscriptions. Any remaining
+// subscriptions expire later, because the node no longer sends heartbeats.
+constexpr Duration kForgetTime = Duration::seconds(1);
+
+}  // namespace
+
+SubscriptionRegistrar::SubscriptionRegistrar(Backend& backend, ChangeFeed& feed,
+                                             kv::KeyspaceId keyspace, uint64_t listener,
+                                             OnMessage on_message)
+    : backend_(backend),
+      feed_(feed),
+      keyspace_(keyspace),
+      listener_(listener),
+      on_message_(std::move(on_message)) {
+  for (const GroupId group : backend.kv.groups_of(keyspace, {})) {
+    renewed_[group] = backend.clock.now();
+  }
+}
+
+SubscriptionRegistrar::~SubscriptionRegistrar() {
+  for (const auto& [group, at] : renewed_) {
+    feed_.leave(group, *this);
+  }
+}
+
+void SubscriptionRegistrar::set(const std::string& topic, size_t count) {
+  if (batches_.empty()) {
+    backend_.timer.defer(lifetime_.guard([this] { send_batch(); }));
+  }
+  if (batches_.empty() || !batches_.back().commands.empty() ||
+      batches_.back().counts.size() == kBatchRowsMax) {
+    batches_.emplace_back();
+  }
+  batches_.back().counts[topic] = count;
+}
+
+void SubscriptionRegistrar::when_written(UniqueFunction<void(const Revisions&)> done) {
+  ASSERT(!batches_.empty() && batches_.back().commands.empty());
+  batches_.back().waiting.push_back(std::move(done));
+}
+
+void SubscriptionRegistrar::send_batch() {
+  ASSERT(!batches_.empty() && batches_.front().commands.empty(),
+         "at most one batch may be in flight");
+  RegistrationBatch& batch = batches_.front();
+  const std::string listener = std::to_string(listener_);
+  for (const auto& [topic, count] : batch.counts) {
+    const std::string_view text = topic;
+    const std::string number = std::to_string(count);
+    const std::string_view words[] = {"_subscribe", listener, text.substr(0, 1), text.substr(1),
+                                      number};
+    redis::append_command(words, batch.commands);
+  }
+  ++sent_;
+  for (const auto& [group, at] : renewed_) {
+    send_to(group);
+  }
+}
+
+void SubscriptionRegistrar::send_to(GroupId group) {
+  ASSERT(!batches_.empty() && !batches_.front().commands.empty());
+  const auto on_answer = [this, group](const Result<kv::RedisBatchResult>& ran,
+                                       const state::AnswerOrigin&) {
+    if (row_of(ran.status().code()).retry != RetrySafety::kNo) {
+      backend_.timer.start(backend_.clock.now() + kRepeatAfter,
+                           lifetime_.guard([this, group] { send_to(group); }));
+    } else if (!ran.ok() || ran->replies.find('-') != std::string_view::npos) {
+      is_lost_ = true;
+    } else {
+      feed_.reach(group, ran->revision, *this,
+                  [this, group, revision = ran->revision] { on_reached(group, revision); });
+    }
+  };
+  const kv::RedisBatch run = {.kind = kv::RedisBatch::Kind::kAtomic,
+                              .keyspace = keyspace_,
+                              .commands = batches_.front().commands};
+  const state::IdempotencyKey key =
+      state::scoped_key({"", "_subscribe", std::to_string(listener_)}, std::to_string(sent_));
+  backend_.kv.run(group, run, {.key = key}, lifetime_.guard(on_answer));
+}
+
+void SubscriptionRegistrar::on_reached(GroupId group, Revision revision) {
+  ASSERT(!batches_.empty() && !batches_.front().reached.contains(group));
+  batches_.front().reached[group] = revision;
+  if (is_lost_ || batches_.front().reached.size() < renewed_.size()) {
+    return;
+  }
+  RegistrationBatch batch = std::move(batches_.front());
+  batches_.pop_front();
+  if (!batches_.empty()) {
+    send_batch();
+  }
+  for (auto& done : batch.waiting) {
+    done(batch.reached);
+  }
+}
+
+void SubscriptionRegistrar::on_change(GroupId group, kv::KeyspaceId keyspace,
+                                      const kv::Change& change) {
+  using Kind = kv::Change::Kind;
+  const bool is_ours = kv::parent_keyspace(keyspace) == keyspace_;
+  if ((change.kind == Kind::kForgotten && change.version == listener_) ||
+      (change.kind == Kind::kDrop && is_ours)) {
+    is_lost_ = true;
+  } else if ((change.kind == Kind::kMessage || change.kind == Kind::kShardMessage) && is_ours &&
+             !is_lost_) {
+    on_message_(group, change);
+  }
+}
+
+// Sends a heartbeat to each group to keep this node's subscriptions alive. A group's leader removes
+// the subscriptions after kListenerSilenceMax without a heartbeat. During a network partition, this
+// node would not learn of the removal. So it treats its subscriptions as lost if a group has
+// confirmed no heartbeat for kListenerSilenceMax.
+void SubscriptionRegistrar::renew() {
+  const Instant now = backend_.clock.now();
+  for (auto& [group, at] : renewed_) {
+    is_lost_ = is_lost_ || now > at + kv::kListenerSilenceMax;
+    const auto on_answer = [now, &renewed = at](const auto& result, const auto&) {
+      if (result.ok()) {
+        renewed = std::max(renewed, now);
+      }
+    };
+    backend_.kv.listen(group, {listener_}, lifetime_.guard(on_answer));
+  }
+}
+
+void SubscriptionRegistrar::forget(const std::shared_ptr<void>& keep) {
+  for (const auto& [group, at] : renewed_) {
+    backend_.kv.send_control(group, kv::DropSubscriptions{listener_}, {.timeout = kForgetTime},
+                             [keep](const auto&, const auto&) {});
+  }
+}
+
+}  // namespace quorate::resp

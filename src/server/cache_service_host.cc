@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/cache_service_host.h"
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+
+#include "base/codec.h"
+#include "server/set_metric.h"
+#include "verb/bytes.h"
+
+namespace quorate::server {
+namespace {
+
+using service::cache::RegionUsageStats;
+
+constexpr Duration kUsageTimeout = Duration::seconds(1);
+
+RegionUsageStats usage_here(const node::Node& node, kv::KeyspaceId region) {
+  RegionUsageStats usage = service::cache::usage_of(node.cache(), region);
+  usage.node = node.id().value();
+  return usage;
+}
+
+}  // namespace
+
+std::string answer_usage(const node::Node& node, std::string_view question) {
+  Reader reader(question);
+  (void)reader.u8();  // skip kAsksForCache
+  const auto region = reader.id<kv::KeyspaceId>();
+  std::string answer;
+  if (reader.done()) {
+    verb::write_value(usage_here(node, region), answer);
+  }
+  return answer;
+}
+
+void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
+                   service::cache::Caches::Usages done) {
+  struct CacheUsageFanOut {
+    std::vector<RegionUsageStats> usages;
+    size_t left;
+    service::cache::Caches::Usages done;
+  };
+  const auto all = std::make_shared<CacheUsageFanOut>(
+      CacheUsageFanOut{{usage_here(node, region)}, peers.size() + 1, std::move(done)});
+  const auto finish_one = [all] {
+    if (--all->left == 0) {
+      std::sort(all->usages.begin(), all->usages.end(),
+                [](const RegionUsageStats& one, const RegionUsageStats& other) {
+                  return one.node < other.node;
+                });
+      all->done(std::move(all->usages));
+    }
+  };
+  std::string question;
+  Writer writer(question);
+  writer.u8(kAsksForCache);
+  writer.id(region);
+  for (const NodeId peer : peers) {
+    node.requests().ask(peer, question, kUsageTimeout,
+                        [all, finish_one](const Status& status, std::string_view answer) {
+                          RegionUsageStats usage;
+                          if (status.ok() && verb::read_value(answer, usage)) {
+                            all->usages.push_back(usage);
+                          }
+                          finish_one();
+                        });
+  }
+  finish_one();
+}
+
+void collect_cache(const coherence::CacheFront& front, Metrics& metrics) {
+  const coherence::NodeCacheStats stats = front.stats();
+  coherence::RegionStats sum;
+  for (const auto& [number, region] : stats.regions) {
+    sum.entries += region.entries;
+    sum.bytes += region.bytes;
+    sum.modified += region.modified;
+    sum.exclusive += region.exclusive;
+    sum.shared += region.shared;
+    sum.hits += region.hits;
+    sum.misses += region.misses;
+    sum.evictions += region.evictions;
+    sum.invalidations += region.invalidations;
+    sum.messages += region.messages;
+  }
+  set_gauge(metrics, "quorate_cache_entries", "Values in the cache of this node.", sum.entries);
+  set_gauge(metrics, "quorate_cache_bytes", "Bytes of the cache of this node.", sum.bytes);
+  set_gauge(metrics, "quorate_cache_modified_entries",
+            "Write-back values that only this node has, and has not saved yet.", sum.modified);
+  set_gauge(metrics, "quorate_cache_exclusive_entries", "Values that only this node has cached.",
+            sum.exclusive);
+  set_gauge(metrics, "quorate_cache_shared_entries", "Values that other nodes may also cache.",
+            sum.shared);
+  set_gauge(metrics, "quorate_cache_invalid_entries",
+            "Cached values that cannot be served: they await a lease or removal.",
+            sum.entries - sum.modified - sum.exclusive - sum.shared);
+  set_counter(metrics, "quorate_cache_hits_total", "Reads served from the cache.", sum.hits);
+  set_counter(metrics, "quorate_cache_misses_total", "Uncached reads, sent to the group leader.",
+              sum.misses);
+  set_counter(metrics, "quorate_cache_evictions_total", "Values removed to make room.",
+              sum.evictions);
+  set_counter(metrics, "quorate_cache_invalidations_total",
+              "Values invalidated by writes to their keys.", sum.invalidations);
+  set_counter(metrics, "quorate_cache_messages_total",
+              "Messages to and from the leaders of cached keys: reads, invalidations, responses.",
+              sum.messages);
+  set_counter(metrics, "quorate_cache_lost_writes_total",
+              "Write-back values that were still unsaved when another node became the leader.",
+              stats.lost_writes);
+  set_counter(metrics, "quorate_cache_writes_delayed_total",
+              "Writes that waited for another node to invalidate its cached copy.",
+              stats.home.delayed);
+}
+
+CacheServiceHost::CacheServiceHost(service::cache::Caches& caches, node::Node& node,
+                                   const RedisLink::Environment& world,
+                                   std::function<std::vector<NodeId>()> peers)
+    : caches_(caches), redis_(world), key_groups_(node, caches.keys()) {
+  caches_.set_front(node.cache());
+  caches_.set_backing(service::cache::BackingKind::kRedis, redis_);
+  caches_.set_gather([&node, peers = std::move(peers)](kv::KeyspaceId region,
+                                                       service::cache::Caches::Usages done) {
+    gather_usages(node, peers(), region, std::move(done));
+  });
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+// CacheServiceHost: connects the cache service to this node's memory, to the other nodes, and to
+// the Redis servers that are the backing stores of named caches (regions). The file also collects
+// cache usage and metrics.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/ids.h"
+#include "base/metrics.h"
+#include "coherence/front.h"
+#include "node/node.h"
+#include "server/default_keyspace_binder.h"
+#include "service/cache/api/redis_backing.h"
+#include "service/cache/caches.h"
+
+namespace quorate::server {
+
+// Each node knows only its own cache, so the memory usage of a cache region is collected from all
+// nodes.
+
+// The type tag (first byte) of a node-to-node request for cache statistics. It must differ from the
+// tags of the other node-to-node requests, which are defined in server/console/sample.h.
+inline constexpr uint8_t kAsksForCache = 4;
+// Returns this node's memory usage for a cache, in response to another node's gather_usages().
+[[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);
+// Collects the cache usage of this node and of all peers that respond, and passes it to `done`,
+// sorted by node id.
+void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
+                   service::cache::Caches::Usages done);
+
+// Exports the statistics of this node's cache as metrics.
+
+void collect_cache(const coherence::CacheFront& front, Metrics& metrics);
+
+class CacheServiceHost {
+ public:
+  // `peers` returns the other nodes that are alive. The references must outlive this object.
+  CacheServiceHost(service::cache::Caches& caches, node::Node& node,
+                   const RedisLink::Environment& world, std::function<std::vector<NodeId>()> peers);
+
+  // Starts to save the write-back values that only this node has. A stopping node calls this,
+  // because the next leader would not have them.
+  void save_all() { caches_.save_all(); }
+  [[nodiscard]] bool is_saved() const { return caches_.is_saved(); }
+
+ private:
+  service::cache::Caches& caches_;
+  RedisBacking redis_;
+  DefaultKeyspaceBinder key_groups_;
+};
+
+}  // namespace quorate::server

@@ -1,0 +1,251 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/console/busy_locks_handler.h"
+
+#include <algorithm>
+#include <map>
+#include <utility>
+#include <vector>
+
+#include "base/codec.h"
+#include "http/arguments.h"
+#include "http/json.h"
+#include "server/console/sample.h"
+#include "service/lock/api.h"
+#include "service/lock/state.h"
+#include "verb/check.h"
+#include "verb/permit.h"
+
+namespace quorate::server {
+
+namespace lock = service::lock;
+
+namespace {
+
+constexpr uint64_t kRowsDefault = 100;
+constexpr uint64_t kRowsMax = 1'000;
+// The maximum number of waiting lock requests to examine, oldest first. Each costs a microsecond or
+// more.
+constexpr size_t kWaitsMax = 2'000;
+constexpr size_t kHoldersShown = 20;
+constexpr size_t kWaitersShown = 200;
+constexpr Duration kQueryTimeout = Duration::seconds(2);
+
+constexpr http::ParameterDoc kParameters[] = {
+    {"prefix", http::ParameterLocation::kQuery, "string",
+     "Only locks whose names begin with this prefix. Default: all."},
+    {"limit", http::ParameterLocation::kQuery, "integer",
+     "Maximum number of locks in the response. Default: 100."},
+    {"domain", http::ParameterLocation::kQuery, "integer",
+     "The lock domain, which is a namespace for locks. Default: 0."}};
+constexpr http::RouteDoc kText = {
+    .method = http::Method::kGet,
+    .pattern = "/v1/locks:busy",
+    .group = "Locks",
+    .summary =
+        "List locks with their holders and waiters. Locks with the most waiters come first, and "
+        "the others follow by name. If very many requests are waiting, only the oldest are "
+        "used for this ranking. held_p50_ms and held_p99_ms are recent hold times, over all locks "
+        "that share the name's prefix up to the last '/' or ':'.",
+    .parameters = kParameters,
+    .answer_example =
+        R"({"now_ms":1700000000000,"locks":2,"waits":1,"rows":[{"name":"a","mode":"exclusive",)"
+        R"("holder_count":1,"waiter_count":1,"held_p50_ms":120,"held_p99_ms":900,)"
+        R"("holders":[{"owner":"worker-7","mode":"exclusive",)"
+        R"("count":1,"token":17,"since_ms":1700000000000,"lease_ms":20000}],)"
+        R"("waiters":[{"owner":"worker-8","mode":"exclusive","since_ms":1700000000500}]}]})",
+    .exports = true};
+
+// Reads the locks of one domain directly from the local state machine.
+class LockReader {
+ public:
+  LockReader(const lock::State& state, Stamp now, lock::DomainId domain)
+      : state_(state), now_(now), domain_(domain) {}
+
+  // Returns the names with the most waiters first, followed by other locks in name order.
+  [[nodiscard]] std::vector<std::string> names(const std::string& prefix, uint64_t limit) const {
+    std::map<std::string, uint64_t> waits;
+    size_t seen = 0;
+    for (const auto& [ticket, owner] : state_.waiting()) {
+      if (++seen > kWaitsMax) {
+        break;
+      }
+      for (const lock::WaitItem& item : owner->wait.items) {
+        if (owner->domain == domain_ && item.lock->name.starts_with(prefix)) {
+          ++waits[std::string(item.lock->name)];
+        }
+      }
+    }
+    std::vector<std::pair<uint64_t, std::string>> busiest;
+    for (const auto& [name, count] : waits) {
+      busiest.emplace_back(count, name);
+    }
+    std::stable_sort(busiest.begin(), busiest.end(),
+                     [](const auto& left, const auto& right) { return left.first > right.first; });
+    std::vector<std::string> names;
+    for (size_t i = 0; i < busiest.size() && i < limit; ++i) {
+      names.push_back(std::move(busiest[i].second));
+    }
+    const lock::Answer page = state_.query(lock::List{domain_, prefix, "", limit}, now_);
+    for (const lock::LockSummary& row : std::get<lock::LockPage>(page).locks) {
+      if (names.size() < limit && !waits.contains(std::string(row.name))) {
+        names.emplace_back(row.name);
+      }
+    }
+    return names;
+  }
+
+  void write(const std::string& name, http::JsonWriter& json) const {
+    const lock::Answer answer = state_.query(lock::Info{domain_, name}, now_);
+    const auto* const details = std::get_if<lock::LockDetails>(&answer);
+    if (details == nullptr) {
+      return;
+    }
+    json.begin_object();
+    http::write_bytes("name", name, json);
+    lock::Mode mode = lock::Mode::kExclusive;
+    if (!details->holders.empty()) {
+      mode = details->holders.front().mode;
+    } else if (!details->waiters.empty()) {
+      mode = details->waiters.front().mode;
+    }
+    json.field("mode", lock::name_of(mode));
+    if (details->limit != 0) {
+      json.field("limit", details->limit).field("used", details->used);
+    }
+    json.field("holder_count", details->holder_count).field("waiter_count", details->waiter_count);
+    if (details->held_p50 != Duration()) {
+      json.field("held_p50_ms", details->held_p50.millis());
+      json.field("held_p99_ms", details->held_p99.millis());
+    }
+    json.key("holders").begin_array();
+    for (size_t i = 0; i < details->holders.size() && i < kHoldersShown; ++i) {
+      write(details->holders[i], json);
+    }
+    json.end_array().key("waiters").begin_array();
+    for (size_t i = 0; i < details->waiters.size() && i < kWaitersShown; ++i) {
+      const lock::Waiter& waiter = details->waiters[i];
+      json.begin_object();
+      http::write_bytes("owner", waiter.owner, json);
+      json.field("mode", lock::name_of(waiter.mode)).field("since_ms", waiter.since.millis());
+      json.end_object();
+    }
+    json.end_array().end_object();
+  }
+
+ private:
+  void write(const lock::Holder& holder, http::JsonWriter& json) const {
+    json.begin_object();
+    http::write_bytes("owner", holder.owner, json);
+    json.field("mode", lock::name_of(holder.mode)).field("count", holder.count);
+    json.field("token", holder.token.value()).field("since_ms", holder.since.millis());
+    if (const lock::Owner* const owner = state_.find_owner({domain_, holder.owner})) {
+      // This is the full length of the lease. The remaining time is unknown here, because the
+      // owners' heartbeats are not part of the replicated state.
+      json.field("lease_ms", owner->lease.millis());
+    }
+    json.end_object();
+  }
+
+  const lock::State& state_;
+  const Stamp now_;
+  const lock::DomainId domain_;
+};
+
+}  // namespace
+
+void BusyLocksHandler::bind(http::Router& router) {
+  router.add(kText, [this](const http::Request& request, const http::Responder& responder) {
+    if (const Status status = ask(request, responder); !status.ok()) {
+      responder.fail(status);
+    }
+  });
+}
+
+std::string BusyLocksHandler::encode(const LockFilter& question) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u8(kAsksForLocks);
+  writer.varint(question.domain.value());
+  writer.varint(question.limit);
+  writer.bytes(question.prefix);
+  return bytes;
+}
+
+std::string BusyLocksHandler::answer(std::string_view question) const {
+  Reader reader(question);
+  LockFilter asked;
+  const bool is_kind = reader.u8() == kAsksForLocks;
+  asked.domain = reader.id<lock::DomainId>();
+  asked.limit = std::min(reader.varint(), kRowsMax);
+  asked.prefix = std::string(reader.bytes());
+  if (is_kind && reader.done()) {
+    return query_local(asked);
+  }
+  return "";
+}
+
+std::string BusyLocksHandler::query_local(const LockFilter& question) const {
+  const GroupId id = locks_.group_of(question.domain);
+  const node::Group* const group = std::as_const(node_).group(id);
+  const state::LocalReadView here = node_.peek(id, state::ServiceId::kLock);
+  const auto* const state = state::typed<lock::State>(here.machine);
+  if (group == nullptr || !group->leads() || state == nullptr) {
+    return "";
+  }
+  const LockReader reader(*state, here.now, question.domain);
+  const lock::Answer stats = state->query(lock::Stats{}, here.now);
+  const auto& usage = std::get<lock::LockStats>(stats);
+  std::string body;
+  http::JsonWriter json(body);
+  json.begin_object().field("now_ms", here.now.millis());
+  json.field("locks", usage.locks).field("waits", usage.waits).key("rows").begin_array();
+  for (const std::string& name : reader.names(question.prefix, question.limit)) {
+    reader.write(name, json);
+  }
+  json.end_array().end_object();
+  body += '\n';
+  return body;
+}
+
+Status BusyLocksHandler::ask(const http::Request& request, const http::Responder& responder) {
+  RETURN_IF_ERROR(http::check_query(request, kText.parameters));
+  const auto number = [&request](std::string_view name, uint64_t value) {
+    const auto text = request.query_value(name);
+    return text ? http::parse_number(*text, name) : Result<uint64_t>(value);
+  };
+  const Result<uint64_t> domain = number("domain", 0);
+  const Result<uint64_t> limit = number("limit", kRowsDefault);
+  RETURN_IF_ERROR(domain);
+  RETURN_IF_ERROR(limit);
+  const LockFilter question = {lock::DomainId(*domain),
+                               std::string(request.query_value("prefix").value_or("")),
+                               std::clamp<uint64_t>(*limit, 1, kRowsMax)};
+  const lock::List list = {.domain = question.domain, .prefix = question.prefix};
+  RETURN_IF_ERROR(verb::check(list));
+  RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, list));
+  if (std::string body = query_local(question); !body.empty()) {
+    responder.send({.body = std::move(body)});
+    return Status::success();
+  }
+  const http::ClusterStatus status = admin_.status();
+  const GroupId group = locks_.group_of(question.domain);
+  NodeId leader;
+  if (group.value() < status.groups.size()) {
+    leader = status.groups[group.value()].leader;
+  }
+  const Status nobody(Code::kUnavailable, "the lock domain's Raft group has no leader now");
+  if (leader.none() || leader == status.node) {
+    return nobody;
+  }
+  node_.requests().ask(leader, encode(question), kQueryTimeout,
+                       [responder, nobody](const Status& asked, std::string_view body) {
+                         if (asked.ok() && !body.empty()) {
+                           responder.send({.body = std::string(body)});
+                         } else {
+                           responder.fail(nobody);
+                         }
+                       });
+  return Status::success();
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,379 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/console/cluster_metrics_view.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "server/all_services.h"
+#include "server/console/services.h"
+
+namespace quorate::server {
+
+using http::JsonWriter;
+
+namespace {
+
+void write_value(uint32_t value, JsonWriter& json) {
+  if (value == TrafficPoint::kNone) {
+    json.null();
+  } else {
+    json.number(value);
+  }
+}
+
+}  // namespace
+
+void TrafficHistory::push(Ring& ring, int64_t second, const TrafficPoints& points) {
+  ring.points.push_back({second, points});
+  const int64_t oldest = second - ring.step * static_cast<int64_t>(ring.size);
+  while (ring.points.front().second <= oldest) {
+    ring.points.pop_front();
+  }
+}
+
+void TrafficHistory::add(int64_t second, const TrafficPoints& points) {
+  push(seconds_, second, points);
+  if (minute_.count != 0 && second / 60 != minute_.begin / 60) {
+    end_minute();
+  }
+  if (minute_.count == 0) {
+    minute_.begin = second / 60 * 60;
+  }
+  ++minute_.count;
+  for (size_t service = 0; service < points.size(); ++service) {
+    const TrafficPoint& point = points[service];
+    TrafficPoint& worst = minute_.worst[service];
+    if (point.requests != TrafficPoint::kNone) {
+      minute_.requests[service] += point.requests;
+      worst.requests = 0;  // marks the minute as having data
+    }
+    if (point.p99_micros != TrafficPoint::kNone) {
+      if (worst.p99_micros == TrafficPoint::kNone) {
+        worst.p99_micros = point.p99_micros;
+      } else {
+        worst.p99_micros = std::max(worst.p99_micros, point.p99_micros);
+      }
+    }
+  }
+}
+
+// Adds the finished minute to the history. It stores the mean request rate, but the worst p99
+// latency of any second, so that a short spike stays visible.
+void TrafficHistory::end_minute() {
+  TrafficPoints points = minute_.worst;
+  for (size_t service = 0; service < points.size(); ++service) {
+    if (points[service].requests != TrafficPoint::kNone) {
+      points[service].requests = static_cast<uint32_t>(minute_.requests[service] / minute_.count);
+    }
+  }
+  push(minutes_, minute_.begin, points);
+  minute_ = {};
+}
+
+void TrafficHistory::write(const Names& services, int64_t after, JsonWriter& json) const {
+  json.begin_object();
+  for (const auto& [name, ring] :
+       {std::pair("seconds", &seconds_), std::pair("minutes", &minutes_)}) {
+    json.key(name).begin_object().field("step", ring->step);
+    json.field("end", ring->points.empty() ? 0 : ring->points.back().second);
+    json.key("services").begin_object();
+    for (const auto& [service, label] : services) {
+      json.key(label).begin_object();
+      write_series("rate", *ring, after, {service, &TrafficPoint::requests}, json);
+      write_series("p99", *ring, after, {service, &TrafficPoint::p99_micros}, json);
+      json.end_object();
+    }
+    json.end_object().end_object();
+  }
+  json.end_object();
+}
+
+void TrafficHistory::write_series(std::string_view name, const Ring& ring, int64_t after,
+                                  ChartSeries line, JsonWriter& json) {
+  json.key(name).begin_array();
+  int64_t next = 0;  // 0 until the first point is written
+  for (const HistoryPoint& point : ring.points) {
+    if (point.second <= after) {
+      continue;
+    }
+    if (next == 0) {
+      next = point.second;
+    }
+    for (; next < point.second; next += ring.step) {
+      json.null();
+    }
+    next = point.second + ring.step;
+    write_value(point.services[static_cast<size_t>(line.service)].*line.value, json);
+  }
+  json.end_array();
+}
+
+using state::ServiceId;
+
+namespace {
+
+constexpr Duration kHeardFor = Duration::seconds(3);
+constexpr size_t kLeaderlessShown = 100;
+
+std::string json_of(std::string_view text) {
+  std::string json;
+  http::append_json_text(text, json);
+  return json;
+}
+
+std::string json_of(bool value) { return value ? "true" : "false"; }
+
+std::string json_of_trips(const NodeSample& sample) {
+  std::string pairs;
+  for (const auto& [peer, millis] : sample.round_trips_ms) {
+    pairs += (pairs.empty() ? "[" : ",[") + std::to_string(peer.value()) + "," +
+             std::to_string(millis) + "]";
+  }
+  return "[" + pairs + "]";
+}
+
+bool holds(const http::GroupStatus& group, NodeId node) {
+  const auto names = [node](const std::vector<NodeId>& members) {
+    return std::find(members.begin(), members.end(), node) != members.end();
+  };
+  return names(group.voters) || names(group.learners);
+}
+
+void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
+  std::string leaderless;
+  size_t count = 0;
+  for (const http::GroupStatus& group : status.groups) {
+    if (group.leader.none() && ++count <= kLeaderlessShown) {
+      if (!leaderless.empty()) {
+        leaderless += ",";
+      }
+      leaderless += std::to_string(group.id.value());
+    }
+  }
+  values["groups"] = std::to_string(status.groups.size());
+  values["leaderless"] = std::to_string(count);
+  values["leaderless_groups"] = "[" + leaderless + "]";
+  std::string warnings;
+  for (const std::string& warning : status.warnings) {
+    if (!warnings.empty()) {
+      warnings += ",";
+    }
+    warnings += json_of(std::string_view(warning));
+  }
+  values["warnings"] = "[" + warnings + "]";
+  values["generation"] = std::to_string(status.generation);
+}
+
+void put_latency(const std::string& path, const Histogram& latency, ConsoleValues& values) {
+  const auto micros = [&latency](uint32_t parts) {
+    return latency.count() == 0 ? "null" : std::to_string(latency.quantile(parts) / 1'000);
+  };
+  values[path + "p50"] = micros(500'000);
+  values[path + "p99"] = micros(990'000);
+}
+
+// One cell of the console's grid: a node's role in one Raft group, or in several adjacent groups.
+struct GridCell {
+  size_t groups = 0;
+  size_t led = 0;
+  bool behind = false;
+  bool leaderless = false;
+
+  // Returns the character that encodes the cell for the console. 'n': a group has no leader. 'b': a
+  // replica on this node is behind. 'L': the node leads all of the groups. 'f': it leads none. A
+  // digit: the share that it leads, in tenths. '.': it has no replica of these groups.
+  [[nodiscard]] char letter() const {
+    if (leaderless || behind) {
+      return leaderless ? 'n' : 'b';
+    }
+    if (led == 0 || led == groups) {
+      if (groups == 0) {
+        return '.';
+      }
+      if (led == 0) {
+        return 'f';
+      }
+      return 'L';
+    }
+    return static_cast<char>('0' + std::max<size_t>(led * 10 / groups, 1));
+  }
+};
+
+}  // namespace
+
+void ClusterMetricsView::add_sample(NodeSample sample, Instant now) {
+  const NodeId node = sample.node;
+  nodes_[node] = {std::move(sample), now};
+}
+
+void ClusterMetricsView::forget_silent(Instant now) {
+  std::erase_if(nodes_, [now](const auto& node) { return now - node.second.at > kHeardFor; });
+}
+
+const NodeSample* ClusterMetricsView::of(NodeId node) const {
+  const auto found = nodes_.find(node);
+  if (found == nodes_.end()) {
+    return nullptr;
+  }
+  return &found->second.sample;
+}
+
+// Merges the latencies of a service from all nodes. For ServiceId::kNode, it merges all services.
+Histogram ClusterMetricsView::latency_of(ServiceId service) const {
+  Histogram sum;
+  for (const auto& [id, node] : nodes_) {
+    for (const ServiceSample& sample : node.sample.services) {
+      if (service == ServiceId::kNode || sample.service == service) {
+        sum.merge(sample.latency);
+      }
+    }
+  }
+  return sum;
+}
+
+TrafficPoints ClusterMetricsView::traffic() const {
+  TrafficPoints points;
+  const auto add = [&points](ServiceId service, uint64_t requests) {
+    uint32_t& sum = points[static_cast<size_t>(service)].requests;
+    sum = (sum == TrafficPoint::kNone ? 0 : sum) + static_cast<uint32_t>(requests);
+  };
+  for (const auto& [id, node] : nodes_) {
+    for (const ServiceSample& sample : node.sample.services) {
+      add(sample.service, sample.requests);
+      add(ServiceId::kNode, sample.requests);
+    }
+  }
+  for (size_t service = 0; service < points.size(); ++service) {
+    const Histogram latency = latency_of(static_cast<ServiceId>(service));
+    if (latency.count() != 0) {
+      points[service].p99_micros = static_cast<uint32_t>(latency.quantile(990'000) / 1'000);
+    }
+  }
+  return points;
+}
+
+std::map<NodeId, Duration> ClusterMetricsView::lags() const {
+  std::map<NodeId, Duration> lags;
+  for (const auto& [id, node] : nodes_) {
+    for (const LagSample& lag : node.sample.lags) {
+      Duration& worst = lags[lag.follower];
+      worst = std::max(worst, lag.behind);
+    }
+  }
+  return lags;
+}
+
+ConsoleValues ClusterMetricsView::values(const http::ClusterStatus& status) const {
+  ConsoleValues values;
+  put_groups(status, values);
+  put_nodes(status, values);
+  put_services(values);
+  return values;
+}
+
+void ClusterMetricsView::put_nodes(const http::ClusterStatus& status, ConsoleValues& values) const {
+  const std::map<NodeId, Duration> lags = this->lags();
+  for (const http::NodeStatus& node : status.nodes) {
+    if (node.state == "removed") {
+      continue;  // a removed node stays in the cluster map only so that it can be rejected
+    }
+    const std::string path = "nodes." + std::to_string(node.id.value()) + ".";
+    values[path + "state"] = json_of(std::string_view(node.state));
+    values[path + "alive"] = json_of(node.alive);
+    values[path + "http"] = json_of(std::string_view(node.http_address));
+    values[path + "raft"] = json_of(std::string_view(node.raft_address));
+    values[path + "zone"] = json_of(std::string_view(node.zone));
+    values[path + "host"] = json_of(std::string_view(node.host));
+    values[path + "leads"] = std::to_string(node.leaders);
+    values[path + "replicas"] = std::to_string(node.replicas);
+    values[path + "cells"] = json_of(std::string_view(cells_of(node.id, status)));
+    const NodeSample* const sample = node.alive ? of(node.id) : nullptr;
+    if (sample == nullptr) {
+      for (const char* const unknown :
+           {"lag", "cpu", "memory", "sync", "started", "version", "trips"}) {
+        values[path + unknown] = "null";
+      }
+      continue;
+    }
+    const auto lag = lags.find(node.id);
+    values[path + "lag"] = std::to_string(lag == lags.end() ? 0 : lag->second.millis());
+    values[path + "cpu"] = std::to_string((sample->cpu_permille + 5) / 10);
+    values[path + "memory"] = std::to_string(sample->memory_bytes >> 20 << 20);
+    if (sample->sync == Duration()) {
+      values[path + "sync"] = "null";
+    } else {
+      values[path + "sync"] = std::to_string(sample->sync.micros());
+    }
+    values[path + "started"] = std::to_string(sample->started.millis());
+    values[path + "version"] = json_of(std::string_view(sample->version));
+    values[path + "trips"] = json_of_trips(*sample);
+  }
+}
+
+void ClusterMetricsView::put_services(ConsoleValues& values) const {
+  const TrafficPoints traffic = this->traffic();
+  const auto rate = [&traffic](ServiceId service) {
+    const uint32_t requests = traffic[static_cast<size_t>(service)].requests;
+    return std::to_string(requests == TrafficPoint::kNone ? 0 : requests);
+  };
+  values["all.rate"] = rate(ServiceId::kNode);
+  put_latency("all.", latency_of(ServiceId::kNode), values);
+  std::map<std::string, uint64_t> sums;
+  for (const verb::ServiceInfo& info : all_services()) {
+    const ServiceId service = info.id;
+    const std::string path = "services." + std::string(console_name(service)) + ".";
+    values[path + "rate"] = rate(service);
+    put_latency(path, latency_of(service), values);
+    for (const auto& [id, node] : nodes_) {
+      for (const ServiceSample& sample : node.sample.services) {
+        if (sample.service != service) {
+          continue;
+        }
+        for (const auto& [count, value] : sample.counts) {
+          sums[path + count] += value;
+        }
+      }
+    }
+  }
+  for (const auto& [path, sum] : sums) {
+    values[path] = std::to_string(sum);
+  }
+}
+
+std::set<GroupId> ClusterMetricsView::behind_of(NodeId node) const {
+  std::set<GroupId> groups;
+  for (const auto& [id, heard] : nodes_) {
+    for (const LagSample& lag : heard.sample.lags) {
+      if (lag.follower == node) {
+        groups.insert(lag.groups.begin(), lag.groups.end());
+      }
+    }
+  }
+  return groups;
+}
+
+std::string ClusterMetricsView::cells_of(NodeId node, const http::ClusterStatus& status) const {
+  const size_t groups = status.groups.size();
+  const std::set<GroupId> behind = behind_of(node);
+  std::vector<GridCell> cells(std::min(groups, kCellsMax));
+  for (size_t i = 0; i < groups; ++i) {
+    const http::GroupStatus& group = status.groups[i];
+    if (!holds(group, node)) {
+      continue;
+    }
+    GridCell& cell = cells[i * cells.size() / groups];
+    ++cell.groups;
+    if (group.leader == node) {
+      ++cell.led;
+    }
+    cell.leaderless = cell.leaderless || group.leader.none();
+    cell.behind = cell.behind || (group.leader != node && behind.contains(group.id));
+  }
+  std::string letters;
+  for (const GridCell& cell : cells) {
+    letters.push_back(cell.letter());
+  }
+  return letters;
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: Apache-2.0
+// DefaultKeyspaceBinder: tells a kv::Api which Raft groups hold the default keyspace. A node that
+// starts with an empty data directory must learn these groups from its peers before it can forward
+// requests.
+#pragma once
+
+#include <vector>
+
+#include "kv/api.h"
+#include "node/node.h"
+
+namespace quorate::server {
+
+class DefaultKeyspaceBinder {
+ public:
+  // `node` and `kv` must outlive this object.
+  DefaultKeyspaceBinder(node::Node& node, kv::Api& kv) : node_(node), kv_(kv) {
+    define();
+    node_.listeners().on_size(this, [this] { define(); });
+  }
+  ~DefaultKeyspaceBinder() { node_.listeners().forget_size(this); }
+  DefaultKeyspaceBinder(const DefaultKeyspaceBinder&) = delete;
+  DefaultKeyspaceBinder& operator=(const DefaultKeyspaceBinder&) = delete;
+
+ private:
+  void define() {
+    std::vector<GroupId> groups;
+    for (uint32_t number = 1; number <= node_.identity().partitions; ++number) {
+      groups.emplace_back(number);
+    }
+    kv_.define({}, groups);
+  }
+
+  node::Node& node_;
+  kv::Api& kv_;
+};
+
+}  // namespace quorate::server

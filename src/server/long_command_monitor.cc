@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/long_command_monitor.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "resp/client.h"
+#include "resp/protocol/server.h"
+#include "server/all_services.h"
+#include "server/kv_work.h"
+
+namespace quorate::server {
+
+std::string name_of_command(const state::BatchCommand& command) {
+  if (const std::optional<RedisCommandsView> run = redis_commands_in(command)) {
+    return run->name;
+  }
+  for (const verb::ServiceInfo& service : all_services()) {
+    if (service.id == command.service) {
+      return "a command of the service " + std::string(service.name.one);
+    }
+  }
+  return "an internal command";
+}
+
+void LongCommandMonitor::poll(Instant now, const resp::Server* clients) {
+  polled_at_ = now;
+  for (auto at = commands_.begin(); at != commands_.end();) {
+    const auto& [id, command] = *at;
+    const node::Group* const group = node_.group(id);
+    if (group != nullptr && group->state().is_occupied() &&
+        group->state().occupied_since() == command.since) {
+      ++at;
+      continue;
+    }
+    log_.info("long_command_ended", {{"group", id.value()},
+                                     {"command", command.name},
+                                     {"took_ms", (now - command.since).millis()}});
+    at = commands_.erase(at);
+  }
+  // A long-running command yields in every iteration of the event loop, which increments `pauses`.
+  // If that counter is unchanged since the last poll, no such command is running, and the groups
+  // need not be visited.
+  if (std::exchange(pauses_seen_, node_.counters().pauses) == node_.counters().pauses) {
+    return;
+  }
+  for (const GroupId id : node_.group_ids()) {
+    const node::Group& group = *node_.group(id);
+    if (group.state().is_occupied() && now - group.state().occupied_since() >= kAgeMin &&
+        !commands_.contains(id)) {
+      add(id, *group.paused_command(), clients);
+    }
+  }
+}
+
+void LongCommandMonitor::add(GroupId group, const node::PausedCommand& paused,
+                             const resp::Server* clients) {
+  Command& command = commands_[group] = {paused.since, name_of_command(paused.command)};
+  const std::optional<RedisCommandsView> run = redis_commands_in(paused.command);
+  const auto by_http =
+      std::ranges::find_if(*http_runs_, [&](const http::PendingRedisBatch& pending) {
+        return run.has_value() && pending.group == group && pending.commands == run->encoded;
+      });
+  if (run.has_value() && !run->client.empty()) {
+    command.client = run->client;
+    command.user = run->user;
+  } else if (by_http != http_runs_->end()) {
+    command.client = by_http->request.peer;
+    if (by_http->request.caller == nullptr) {
+      command.user = "";
+    } else {
+      command.user = by_http->request.caller->name();
+    }
+  } else if (run.has_value() && clients != nullptr) {
+    for (const std::shared_ptr<resp::Connection>& connection : clients->all()) {
+      if (connection->session() == nullptr) {
+        continue;
+      }
+      if (const resp::Client& client = resp::client_of(*connection);
+          client.awaits(group, run->encoded)) {
+        command.client = connection->peer();
+        command.user = client.caller() == nullptr ? "" : client.caller()->name();
+        break;
+      }
+    }
+  }
+  log_.warning("long_command", {{"group", group.value()},
+                                {"command", command.name},
+                                {"age_ms", (polled_at_ - command.since).millis()},
+                                {"client", command.client},
+                                {"user", command.user}});
+}
+
+std::vector<std::string> LongCommandMonitor::sentences() const {
+  std::vector<std::string> all;
+  for (const auto& [group, command] : commands_) {
+    std::string text = "Node " + std::to_string(node_.id().value()) + " has been running '" +
+                       command.name + "' in group " + std::to_string(group.value()) + " for " +
+                       std::to_string((polled_at_ - command.since).millis()) + " ms";
+    if (!command.client.empty()) {
+      text += ", for the client " + command.client;
+    }
+    if (!command.user.empty()) {
+      text += " (user " + command.user + ")";
+    }
+    all.push_back(text + ".");
+  }
+  return all;
+}
+
+Duration LongCommandMonitor::age_max() const {
+  Duration age;
+  for (const auto& [group, command] : commands_) {
+    age = std::max(age, polled_at_ - command.since);
+  }
+  return age;
+}
+
+void LongCommandMonitor::collect(Metrics& metrics) const {
+  for (const auto& [group, command] : commands_) {
+    metrics
+        .gauge("quorate_node_long_command_ms", "Age of a long command that is still running.",
+               {{"group", std::to_string(group.value())},
+                {"command", command.name},
+                {"client", command.client},
+                {"user", command.user}})
+        .set((polled_at_ - command.since).millis());
+  }
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,365 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/provisioning_spec.h"
+
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <map>
+#include <set>
+
+#include "base/text.h"
+#include "cli/access.h"
+#include "cli/files.h"
+#include "meta/state.h"
+#include "redis/messages.h"
+
+namespace quorate::server {
+namespace {
+
+constexpr Duration kDeclareRetryPause = Duration::seconds(1);
+// Only every tenth failure of a step is logged. A few failures are normal, because other nodes
+// apply the same file concurrently.
+constexpr uint64_t kFailuresPerWarning = 10;
+
+constexpr std::string_view kEvictionPolicies[] = {"noeviction",      "allkeys-lru",  "allkeys-lfu",
+                                                  "allkeys-random",  "volatile-lru", "volatile-lfu",
+                                                  "volatile-random", "volatile-ttl"};
+
+Status invalid(std::string text) { return Status(Code::kInvalidArgument, std::move(text)); }
+
+// Fails if a file with a password is accessible to all users. Access by the file's Unix group is
+// allowed, because Kubernetes mounts secrets that way.
+Status check_private(const std::string& path) {
+  struct stat about {};
+  if (::stat(path.c_str(), &about) == 0 && (about.st_mode & S_IRWXO) != 0) {
+    return invalid(path + " has a password but is accessible to all users; run chmod o= on it");
+  }
+  return Status::success();
+}
+
+// The settings of one section, by their names without the section prefix.
+using SectionKeys = std::map<std::string, ParsedSetting>;
+
+Status check_keys(const SectionKeys& keys, std::initializer_list<std::string_view> single,
+                  std::initializer_list<std::string_view> lists) {
+  for (const auto& [key, setting] : keys) {
+    const bool is_list = std::ranges::count(lists, key) != 0;
+    if (!is_list && std::ranges::count(single, key) == 0) {
+      return invalid("there is no key '" + key + "'");
+    }
+    if (is_list != setting.list) {
+      return invalid("'" + key + "' must " + (is_list ? "" : "not ") + "be a list in brackets");
+    }
+  }
+  return Status::success();
+}
+
+Status read_keyspace_key(const std::string& key, const std::string& value,
+                         ProvisioningSpec::Keyspace& keyspace) {
+  if (key == "eviction") {
+    keyspace.settings.emplace_back(redis::kPolicySetting, value);
+    if (std::ranges::count(kEvictionPolicies, value) == 0) {
+      return invalid("must be a policy such as noeviction or allkeys-lru");
+    }
+    return Status::success();
+  }
+  if (key == "notify_keyspace_events") {
+    keyspace.settings.emplace_back(redis::kNotifySetting, value);
+    if (value.find_first_not_of("Ag$lshzxetdnKE") != std::string::npos) {
+      return invalid("must contain only event flags from the set Ag$lshzxetdnKE");
+    }
+    return Status::success();
+  }
+  if (key == "bytes_max") {
+    const Result<uint64_t> bytes = parse_size(value);
+    RETURN_IF_ERROR(bytes);
+    keyspace.requested.bytes_max = *bytes;
+    return Status::success();
+  }
+  std::string digits = value;
+  std::erase(digits, '_');
+  const bool is_number = key == "keys_max"
+                             ? read_whole(digits, keyspace.requested.keys_max.emplace())
+                             : read_whole(digits, keyspace.partitions.emplace());
+  if (!is_number) {
+    return invalid("must be a whole number");
+  }
+  return Status::success();
+}
+
+Result<ProvisioningSpec::Keyspace> read_keyspace(const std::string& name, const SectionKeys& keys) {
+  RETURN_IF_ERROR(check_keys(
+      keys, {"partitions", "keys_max", "bytes_max", "eviction", "notify_keyspace_events"}, {}));
+  if (kv::database_named(name) != 0) {
+    return invalid("'" + name + "' is a database of the default keyspace; choose another name");
+  }
+  if (name == kv::kDefaultKeyspace && keys.contains("partitions")) {
+    return invalid("the default keyspace must not have 'partitions'; set cluster.partitions");
+  }
+  ProvisioningSpec::Keyspace keyspace{name};
+  for (const auto& [key, setting] : keys) {
+    if (const Status status = read_keyspace_key(key, setting.values[0], keyspace); !status.ok()) {
+      return invalid("'" + key + "' " + status.message());
+    }
+  }
+  return keyspace;
+}
+
+Result<std::string> read_password(const SectionKeys& keys, const std::string& file) {
+  if (keys.contains("password") == keys.contains("password_file")) {
+    return invalid("a user must have either 'password' or 'password_file'");
+  }
+  if (keys.contains("password")) {
+    RETURN_IF_ERROR(check_private(file));
+    return keys.at("password").values[0];
+  }
+  const std::string& path = keys.at("password_file").values[0];
+  RETURN_IF_ERROR(check_private(path));
+  const Result<std::string> text = cli::read_file(path);
+  RETURN_IF_ERROR(text);
+  return text->substr(0, text->find('\n'));
+}
+
+Result<ProvisioningSpec::User> read_user(const std::string& name, const SectionKeys& keys,
+                                         const Config& config) {
+  RETURN_IF_ERROR(check_keys(keys, {"password", "password_file", "keyspace"}, {"grants", "deny"}));
+  if (!config.access_control) {
+    return invalid("users require access.control = true");
+  }
+  const Result<std::string> password = read_password(keys, config.declarations);
+  RETURN_IF_ERROR(password);
+  RETURN_IF_ERROR(PrincipalAdmin::check_user(name, *password));
+  if (password->empty() || !keys.contains("grants")) {
+    return invalid(password->empty() ? "the password must not be empty" : "'grants' is missing");
+  }
+  std::vector<std::string> denied;
+  if (keys.contains("deny")) {
+    denied = keys.at("deny").values;
+  }
+  if (std::ranges::count(denied, "dangerous") != std::ssize(denied)) {
+    return invalid("'deny' must be a list of categories; the only category is 'dangerous'");
+  }
+  std::string scope;
+  if (keys.contains("keyspace")) {
+    scope = keys.at("keyspace").values[0];
+  }
+  // Reject `keyspace = ""`, which probably comes from an unset variable in a template. With an
+  // empty name, the user's grants would not be limited to any keyspace.
+  if (keys.contains("keyspace") && (scope.empty() || kv::database_named(scope) != 0)) {
+    return invalid("'keyspace' must not be empty or name a database");
+  }
+  ProvisioningSpec::User user{name, *password};
+  for (const std::string& text : keys.at("grants").values) {
+    const Result<meta::Grant> grant = cli::parse_grant(text, scope);
+    RETURN_IF_ERROR(grant);
+    user.grants.push_back(*grant);
+    user.grants.back().denied = denied.empty() ? 0 : rights::kDangerous;
+  }
+  return user;
+}
+
+Status add_section(const std::string& heading, const SectionKeys& keys, const Config& config,
+                   ProvisioningSpec& all) {
+  const std::string name = heading.substr(heading.find('.') + 1);
+  if (heading.starts_with("keyspace.") && !name.empty()) {
+    const Result<ProvisioningSpec::Keyspace> keyspace = read_keyspace(name, keys);
+    RETURN_IF_ERROR(keyspace);
+    all.keyspaces.push_back(*keyspace);
+  } else if (heading.starts_with("user.")) {
+    const Result<ProvisioningSpec::User> user = read_user(name, keys, config);
+    RETURN_IF_ERROR(user);
+    all.users.push_back(*user);
+  } else {
+    return invalid("a section must be [keyspace.NAME] or [user.NAME]");
+  }
+  return Status::success();
+}
+
+bool matches_update(const kv::KeyspaceSettings& settings,
+                    const kv::Keyspaces::SettingsUpdate& requested) {
+  return requested.keys_max.value_or(settings.keys_max) == settings.keys_max &&
+         requested.bytes_max.value_or(settings.bytes_max) == settings.bytes_max;
+}
+
+}  // namespace
+
+Result<ProvisioningSpec> read_declarations(const Config& config) {
+  ProvisioningSpec all;
+  if (config.declarations.empty()) {
+    return all;
+  }
+  const Result<std::string> text = cli::read_file(config.declarations);
+  if (!text.ok()) {
+    return invalid("declarations: " + text.status().message());
+  }
+  const ParsedConfigFile file = parse_config_file(*text, config.declarations);
+  std::string problems;
+  const auto add_problem = [&problems](const std::string& origin, const std::string& problem) {
+    if (!problems.empty()) {
+      problems += "\n";
+    }
+    problems += origin + ": " + problem;
+  };
+  // The parser's message for an unquoted value repeats that value. Replace the message if the value
+  // is a password, so that it is not printed.
+  for (const ConfigFileError& problem : file.problems) {
+    add_problem(problem.origin, problem.name.ends_with(".password")
+                                    ? "'password' must be one string in quotes"
+                                    : problem.text);
+  }
+  std::map<std::string, SectionKeys> sections;
+  for (const ParsedSetting& setting : file.settings) {
+    const size_t dot = setting.name.rfind('.');
+    const std::string heading = setting.name.substr(0, dot == std::string::npos ? 0 : dot);
+    if (std::ranges::count(file.sections, heading, &ParsedSetting::name) == 0) {
+      add_problem(setting.origin, "a setting must be in a section [keyspace.NAME] or [user.NAME]");
+    }
+    sections[heading].emplace(setting.name.substr(dot + 1), setting);
+  }
+  std::set<std::string> seen;
+  for (const ParsedSetting& section : file.sections) {
+    Status status;
+    if (seen.insert(section.name).second) {
+      status = add_section(section.name, sections[section.name], config, all);
+    } else {
+      status = invalid("the section appears twice");
+    }
+    if (!status.ok()) {
+      add_problem(section.origin, "[" + section.name + "]: " + status.message());
+    } else if (const SectionKeys& keys = sections[section.name]; keys.contains("keyspace")) {
+      const std::string& home = keys.at("keyspace").values[0];
+      if (home != "*" && home != kv::kDefaultKeyspace &&
+          std::ranges::count(file.sections, "keyspace." + home, &ParsedSetting::name) == 0) {
+        add_problem(keys.at("keyspace").origin,
+                    "[" + section.name + "]: the keyspace is not declared; correct its name, or " +
+                        "add the section [keyspace." + home + "], which may be empty");
+      }
+    }
+  }
+  if (!problems.empty()) {
+    return invalid(problems);
+  }
+  return all;
+}
+
+// ---- Provisioner --------------------------------------------------------------------------------
+
+void Provisioner::poll(Instant now) {
+  if (is_running_ || step_ == all_.keyspaces.size() + all_.users.size() ||
+      (failures_ > 0 && now < begun_ + kDeclareRetryPause) || deps_.placement.state() == nullptr) {
+    return;
+  }
+  is_running_ = true;
+  begun_ = now;
+  if (step_ < all_.keyspaces.size()) {
+    declare_keyspace(all_.keyspaces[step_]);
+  } else {
+    declare_user(all_.users[step_ - all_.keyspaces.size()]);
+  }
+}
+
+void Provisioner::declare_keyspace(const ProvisioningSpec::Keyspace& wanted) {
+  const auto on_stored = [this, &wanted](const Status& status, const kv::Keyspace&) {
+    if (!status.ok()) {
+      return end_step(status);
+    }
+    store_settings(wanted);
+  };
+  deps_.keyspaces.find(wanted.name, [this, &wanted, on_stored](const Status& status,
+                                                               const kv::Keyspace& found) {
+    if (status.code() == Code::kNotFound ||
+        found.settings.stage == kv::KeyspaceSettings::LifecycleStage::kDropping) {
+      deps_.keyspaces.create({wanted.name, wanted.partitions.value_or(1), wanted.requested},
+                             on_stored);
+    } else if (status.ok() && wanted.partitions && *wanted.partitions != found.partitions.size()) {
+      end_step(invalid("the keyspace already exists with a different number of partitions"));
+    } else if (status.ok() && !matches_update(found.settings, wanted.requested)) {
+      deps_.keyspaces.change(wanted.name, wanted.requested, on_stored);
+    } else {
+      on_stored(status, found);
+    }
+  });
+}
+
+void Provisioner::store_settings(const ProvisioningSpec::Keyspace& wanted) {
+  deps_.keyspaces.resolve(wanted.name, [this, &wanted](const Status& status, kv::KeyspaceId id) {
+    if (!status.ok() || wanted.settings.empty()) {
+      return end_step(status);
+    }
+    std::string commands;
+    for (const auto& [name, value] : wanted.settings) {
+      const std::string_view words[] = {"_set", name, value};
+      redis::append_command(words, commands);
+    }
+    const std::vector<GroupId> groups = deps_.kv.groups_of(id, {});
+    const auto join = std::make_shared<std::pair<size_t, Status>>(groups.size(), Status());
+    const auto on_answer = [this, join](const Result<kv::RedisBatchResult>& ran,
+                                        const state::AnswerOrigin&) {
+      auto& [groups_left, failure] = *join;
+      if (!ran.ok()) {
+        failure = ran.status();
+      } else if (const size_t at = ran->replies.find('-'); at != std::string_view::npos) {
+        const std::string_view error = ran->replies.substr(at + 1);
+        failure = Status(Code::kUnavailable, std::string(error.substr(0, error.find('\r'))));
+      }
+      if (--groups_left == 0) {
+        end_step(failure);
+      }
+    };
+    for (const GroupId group : groups) {
+      deps_.kv.run(group,
+                   {.kind = kv::RedisBatch::Kind::kAtomic, .keyspace = id, .commands = commands},
+                   {}, on_answer);
+    }
+  });
+}
+
+// Creates or updates a user. An unchanged password is not hashed again: the new salt would change
+// the hash, and every node would have to repeat the slow password check for its open connections.
+void Provisioner::declare_user(const ProvisioningSpec::User& wanted) {
+  const std::optional<meta::Principal> found =
+      deps_.placement.state()->principal(meta::PrincipalKind::kUser, wanted.name);
+  const auto store = [this, &wanted, found](bool has_password) {
+    if (has_password && found->grants == wanted.grants) {
+      return end_step({});
+    }
+    if (const Status status = deps_.gate->may_change(); !status.ok()) {
+      return end_step(status);
+    }
+    deps_.gate->note("", "", "declare user " + wanted.name, "asked");
+    deps_.access.put_user(wanted.name, has_password ? "" : wanted.password, wanted.grants,
+                          [this](const Status& status) { end_step(status); });
+  };
+  if (!found.has_value()) {
+    store(false);
+  } else if (!deps_.passwords.check(wanted.password, found->hash, store)) {
+    end_step(Status(Code::kResourceExhausted, "too many passwords are being checked"));
+  }
+}
+
+void Provisioner::end_step(const Status& status) {
+  is_running_ = false;
+  const size_t keyspaces = all_.keyspaces.size();
+  std::string section;
+  if (step_ < keyspaces) {
+    section = "keyspace." + all_.keyspaces[step_].name;
+  } else {
+    section = "user." + all_.users[step_ - keyspaces].name;
+  }
+  if (status.code() == Code::kInvalidArgument) {
+    ++refused_;
+    deps_.log.error("declarations", {{"section", section}, {"refused", status.message()}});
+  } else if (!status.ok()) {
+    if (++failures_ % kFailuresPerWarning == 0) {
+      deps_.log.warning("declarations", {{"section", section}, {"retrying", status.message()}});
+    }
+    return;
+  }
+  failures_ = 0;
+  if (++step_ == keyspaces + all_.users.size()) {
+    deps_.log.info("declared",
+                   {{"keyspaces", keyspaces}, {"users", all_.users.size()}, {"refused", refused_}});
+  }
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/skip_voting.h"
+
+#include <algorithm>
+#include <set>
+
+#include "base/codec.h"
+#include "server/console/sample.h"
+#include "server/halted_commands.h"
+
+namespace quorate::server {
+
+void SkipVoting::poll() {
+  std::erase_if(rounds_, [this](const auto& each) {
+    const VoteRound& round = *each.second;
+    const bool is_complete = round.votes.size() == round.voters;
+    if (is_complete && awaits(round.command)) {
+      end_round(round);
+    }
+    return is_complete;
+  });
+  for (const node::SkippedCommand& skip : node_.replicas().skips()) {
+    if (!skip.is_confirmed && awaits(skip.command) && !rounds_.contains(skip.command.group)) {
+      begin_round(skip.command);
+    }
+  }
+}
+
+bool SkipVoting::awaits(const node::CommandId& command) const {
+  const node::Group* const group = node_.group(command.group);
+  return group != nullptr && group->crash_guard().awaited_skip() == command;
+}
+
+void SkipVoting::begin_round(const node::CommandId& command) {
+  constexpr Duration kTimeout = Duration::seconds(2);
+  const raft::Config& config = node_.group(command.group)->raft().config();
+  std::set<NodeId> others;
+  for (const auto* members : {&config.voters, &config.outgoing, &config.learners}) {
+    others.insert(members->begin(), members->end());
+  }
+  others.erase(node_.id());
+  const auto round = std::make_shared<VoteRound>(VoteRound{command, others.size() + 1});
+  round->votes[node_.id()] = vote_on(command);
+  rounds_[command.group] = round;
+  for (const NodeId other : others) {
+    node_.requests().ask(other, static_cast<char>(kAsksForSkipVote) + command.text(), kTimeout,
+                         [round, other](const Status& status, std::string_view response) {
+                           round->votes[other] = decode_vote(status, response);
+                         });
+  }
+}
+
+void SkipVoting::end_round(const VoteRound& round) {
+  std::string obstacles;
+  bool is_decided = false;
+  for (const auto& [voter, vote] : round.votes) {
+    is_decided = is_decided || vote.kind == Vote::Kind::kHasSkipped;
+    if (vote.kind == Vote::Kind::kRefuses) {
+      obstacles += obstacles.empty() ? "node " : "; node ";
+      obstacles += std::to_string(voter.value()) + " " + vote.why;
+    }
+  }
+  if (is_decided || obstacles.empty()) {
+    const Status recorded = confirm_skip_file(disk_, round.command);
+    if (recorded.ok()) {
+      return node_.replicas().confirm_skip(round.command);
+    }
+    obstacles = recorded.message();
+  }
+  node_.replicas().set_halt_reason(
+      round.command.group, "command " + round.command.text() + " is not skipped: " + obstacles);
+}
+
+SkipVoting::Vote SkipVoting::vote_on(const node::CommandId& command) const {
+  const std::vector<node::SkippedCommand>& skips = node_.replicas().skips();
+  const auto skip = std::ranges::find(skips, command, &node::SkippedCommand::command);
+  if (skip != skips.end() && skip->is_confirmed) {
+    return {Vote::Kind::kHasSkipped};
+  }
+  const node::Group* const group = node_.group(command.group);
+  if (group == nullptr) {
+    return {.why = "has no replica of the group"};
+  }
+  if (const Status status = group->check_never_completed(command); !status.ok()) {
+    return {.why = status.message()};
+  }
+  if (skip == skips.end()) {
+    return {.why =
+                "has not been restarted with the file " + node::SkippedCommand::file_of(command)};
+  }
+  return {Vote::Kind::kAgrees};
+}
+
+std::string SkipVoting::answer(std::string_view request) const {
+  const std::optional<node::CommandId> command = node::CommandId::parse(request.substr(1));
+  const Vote vote = command ? vote_on(*command) : Vote{.why = "cannot decode the request"};
+  return std::string{static_cast<char>(kAsksForSkipVote), static_cast<char>(vote.kind)} + vote.why;
+}
+
+SkipVoting::Vote SkipVoting::decode_vote(const Status& status, std::string_view response) {
+  if (!status.ok()) {
+    return {.why = "does not respond"};
+  }
+  Reader reader(response);
+  const bool is_vote = reader.u8() == kAsksForSkipVote;
+  const Vote vote{static_cast<Vote::Kind>(reader.u8()), std::string(reader.rest())};
+  const bool is_valid = is_vote && reader.ok() && vote.kind <= Vote::Kind::kHasSkipped &&
+                        (vote.kind == Vote::Kind::kRefuses || vote.why.empty());
+  if (is_valid) {
+    return vote;
+  }
+  return Vote{.why = "runs a release that cannot vote on a skip"};
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: Apache-2.0
+// RegionCatalog: finds the keyspace and the settings of a region by its name.
+//
+// The settings are stored as a named object in the meta group, which is replicated to every node. A
+// keyspace without such an object acts as a region with the default settings. When a region's
+// settings change, each node applies them to its cache the next time it uses the region.
+//
+// The local replica may lag, so each data group checks that a request was routed by the current
+// settings (region_migrator.h). A node whose request is rejected asks the meta group's leader for
+// the settings, and completes any change to them that was interrupted.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <vector>
+
+#include "base/function.h"
+#include "base/lifetime.h"
+#include "coherence/front.h"
+#include "kv/keyspaces.h"
+#include "meta/api.h"
+#include "service/cache/verbs.h"
+#include "state/proposer.h"
+#include "state/routing.h"
+#include "verb/bytes.h"
+
+namespace quorate::service::cache {
+
+// The settings of a cache region, as stored in the catalogue of the meta group.
+struct Settings {
+  uint64_t entries_max = coherence::RegionOptions().entries_max;
+  uint64_t bytes_max = coherence::RegionOptions().bytes_max;
+  coherence::EvictionPolicy eviction = coherence::EvictionPolicy::kS3Fifo;
+  Duration ttl = {};  // zero means no expiry
+  BackingKind backing = BackingKind::kKeyspace;
+  std::string redis = {};    // the address of the server
+  Duration write_back = {};  // zero: write-through
+  bool is_leaving = false;   // the settings are being removed, and never change again
+
+  // Returns true if the values live in the memory of their group's leader (their "home"), and are
+  // written to a Raft log only later or never.
+  [[nodiscard]] bool is_at_home() const {
+    return backing != BackingKind::kKeyspace || write_back != Duration();
+  }
+  static void fields(auto& self, auto& io) {
+    io("entries_max", self.entries_max);
+    io("bytes_max", self.bytes_max);
+    io("eviction", self.eviction);
+    io("ttl", self.ttl);
+    io("backing", self.backing);
+    io("redis", self.redis);
+    io("write_back", self.write_back);
+    io("leaving", self.is_leaving);
+  }
+  bool operator==(const Settings&) const = default;
+};
+[[nodiscard]] std::string encode(const Settings& settings);
+[[nodiscard]] Result<Settings> decode_settings(std::string_view bytes);
+
+struct Region {
+  kv::KeyspaceId keyspace = {};
+  Settings settings = {};
+  std::string name = {};
+  uint64_t birth = 0;   // creation time of its settings, in microseconds
+  uint64_t object = 0;  // the id of its settings in the catalogue; never reused
+
+  // Returns the id of the settings. Each request carries this id, so that the group can detect a
+  // sender with stale settings. Stale settings only matter if they point to the wrong storage, so
+  // all regions whose writes go directly through the Raft log use zero.
+  [[nodiscard]] uint64_t epoch() const { return settings.is_at_home() ? object : 0; }
+  [[nodiscard]] RoutingHeader routing() const {
+    return {ServiceId::kCache, keyspace.value(), epoch()};
+  }
+};
+
+class RegionMigrator;
+
+class RegionCatalog {
+ public:
+  using Found = UniqueFunction<void(const Status&, const Region&)>;
+  using Configured = UniqueFunction<void(const Status&, bool created)>;
+
+  // `cluster`, `keyspaces` and `migrator` must outlive this object and every call.
+  RegionCatalog(Proposer& cluster, kv::Keyspaces& keyspaces, RegionMigrator& migrator)
+      : cluster_(cluster), keyspaces_(keyspaces), migrator_(migrator), meta_(cluster) {}
+  RegionCatalog(const RegionCatalog&) = delete;
+  RegionCatalog& operator=(const RegionCatalog&) = delete;
+
+  // Sets this node's in-memory cache. RegionCatalog passes the size limits of each region to that
+  // cache.
+  void set_front(coherence::CacheFront& front) { front_ = &front; }
+
+  // Looks up a region and passes it to `found`. The status is kNotFound if no keyspace has this
+  // name. If this node already knows the region, `found` runs before find() returns.
+  void find(std::string_view name, Found found);
+  // Returns the region if its settings are available on this node. If the result is null, the
+  // caller must use the asynchronous find().
+  [[nodiscard]] const Region* find_here(std::string_view name);
+  // Finds the region to which an unsaved write-back value belongs. Its settings must be at least as
+  // new as `epoch`, under which the value was written (see Region::epoch()). Unlike find(), this
+  // also returns settings that are being removed.
+  void find_since(const std::string& name, uint64_t epoch, Found found);
+  // Must be called with the outcome of each request for this region. If a group has rejected the
+  // settings as stale, the next lookup fetches them from the meta group's leader.
+  void learn(kv::KeyspaceId keyspace, const Status& outcome) {
+    if (!outcome.ok() && is_misrouted(outcome)) {
+      doubted_.insert(keyspace);
+      known_.clear();
+    }
+  }
+
+  // Returns the current time, as reported by a local read of the meta group.
+  [[nodiscard]] Stamp now() const { return catalogue().now; }
+
+  // Creates or changes the region's settings. Also creates the region's keyspace if that is
+  // missing, with one partition in each group.
+  void configure(const Configure& verb, Configured done);
+  // Returns the regions that have settings. The page is valid while `listed` runs.
+  using Listed = UniqueFunction<void(const Result<SettingsPage>&, const AnswerOrigin&)>;
+  void list(const ListSettings& verb, ReadMode mode, Listed listed);
+  // Removes the region's settings. Fails with kNotFound if it has none.
+  void drop(const Drop& verb, Configured done);
+
+ private:
+  struct NameHash {
+    using is_transparent = void;
+    size_t operator()(std::string_view name) const { return std::hash<std::string_view>()(name); }
+  };
+
+  [[nodiscard]] LocalReadView catalogue() const;
+  [[nodiscard]] Region here(const std::string& name, kv::KeyspaceId keyspace) const;
+  // Reads the settings from the meta group.
+  void fetch(const std::string& name, kv::KeyspaceId keyspace, Found found,
+             bool is_internal = false);
+  void refresh(const std::string& name, kv::KeyspaceId keyspace);
+  void tell_found(const std::string& name, const Status& status, const Region& region);
+  void keep(const Region& region);
+  using SettingsUpdate = std::shared_ptr<const OwnedVerb<Configure>>;
+  void change(const SettingsUpdate& requested, kv::KeyspaceId keyspace, Configured done);
+  // Stores `settings` if the region's current settings are still those in `before`
+  // (compare-and-swap).
+  void write(const Region& before, const Settings& settings, Found written);
+  void remove(const Region& region, bool force, Configured done);
+
+  Proposer& cluster_;
+  coherence::CacheFront* front_ = nullptr;
+  kv::Keyspaces& keyspaces_;
+  RegionMigrator& migrator_;
+  meta::Api meta_;
+  // The regions looked up so far, by name. Their settings come from the meta group, so the map is
+  // cleared when that group's local replica advances beyond the index known_at_.
+  std::unordered_map<std::string, Region, NameHash, std::equal_to<>> known_;
+  Index known_at_;
+  std::set<kv::KeyspaceId> doubted_;  // regions whose settings a group has rejected as stale
+  std::map<std::string, std::vector<Found>> asking_;  // callers that wait for refresh()
+  ObjectLifetime lifetime_;
+};
+
+}  // namespace quorate::service::cache

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+// GroupLogIndex: the in-memory index of one group's log. It knows where the log begins and ends,
+// the term of each entry, and the batch that holds each entry. It does no I/O.
+//
+// A batch on disk consists of items, and one item can hold several consecutive entries. The index
+// has one element (an EntryRun) per item, not per entry. To locate a single entry, the reader
+// decodes its item. An idle group costs about 300 bytes.
+//
+// Invariants (check() verifies them; the tests call it after each step):
+//   1. compacted <= last.
+//   2. runs cover compacted+1 .. last without gap or overlap; so do terms, from compacted on.
+//   3. a run without a batch (batch 0) is a hole: entries that were durable and cannot be read.
+//   4. the term of a hole is known unless the run is "untold": no surviving item describes those
+//      entries, so they are given the term of the entry that follows them.
+#pragma once
+
+#include <cstdint>
+#include <vector>
+
+#include "wal/wal.h"
+
+namespace quorate::wal {
+
+struct EntryRun {
+  static EntryRun with_unknown_term(Index first) { return {first, 0, 1, 0}; }
+
+  Index first;
+  uint64_t batch = 0;  // the number of the batch with these entries; 0 if they are lost (a hole)
+  uint32_t item = 0;   // the item's offset in the directory of the batch
+  uint32_t bytes = 0;  // disk space of its entries, including their headers
+  [[nodiscard]] bool hole() const { return batch == 0; }
+  [[nodiscard]] bool is_term_unknown() const { return hole() && item != 0; }
+};
+
+class GroupLogIndex {
+ public:
+  explicit GroupLogIndex(GroupId group) : group_(group) {}
+
+  // Records that the entries first..last are stored at the location `run`. All old entries from
+  // `first` on are dropped. REQUIRES: compacted < first <= last() + 1.
+  void append(Index first, Index last, EntryRun run);
+  // Records that the entries first..last are stored at the location `run`, and keeps all other
+  // entries. Extends the log if necessary. Any entries between the old end and `first` are marked
+  // as lost, with an unknown term (EntryRun::with_unknown_term). Compacted indexes are ignored.
+  void put(Index first, Index last, EntryRun run);
+  void set_term(Index first, Index last, Term term);
+  // Makes the log end at index `last`, whose term is `term`. A longer log is truncated. A shorter
+  // log is extended with lost entries (a hole), of which only `last` has a known term.
+  void set_last(Index last, Term term);
+  void compact(Index index, Term term);
+  void set_state(const StoredHardState& state) { state_ = state; }
+
+  [[nodiscard]] GroupId group() const { return group_; }
+  [[nodiscard]] const StoredHardState& state() const { return state_; }
+  [[nodiscard]] Index compacted() const { return compacted_; }
+  [[nodiscard]] Term compacted_term() const { return compacted_term_; }
+  [[nodiscard]] Index last() const { return last_; }
+  [[nodiscard]] Term term_at(Index index) const;
+  [[nodiscard]] Term last_term() const { return term_at(last_); }
+  [[nodiscard]] const std::vector<EntryRun>& runs() const { return runs_; }
+  // Returns the position in runs() of the range that contains this entry. REQUIRES: compacted <
+  // index <= last.
+  [[nodiscard]] size_t run_of(Index index) const;
+  [[nodiscard]] Index end_of(size_t run) const;
+  [[nodiscard]] bool hole_at(Index index) const { return runs_[run_of(index)].hole(); }
+  [[nodiscard]] std::vector<LogHole> holes() const;
+  [[nodiscard]] std::vector<TermRun> terms() const;
+  [[nodiscard]] uint64_t bytes() const { return bytes_; }
+  void check() const;
+
+ private:
+  void truncate(Index index);
+  void grow(Index last, Term term);
+  void replace_runs(Index last, EntryRun run);
+
+  GroupId group_;
+  StoredHardState state_;
+  Index compacted_;
+  Term compacted_term_;
+  Index last_;
+  uint64_t bytes_ = 0;
+  std::vector<EntryRun> runs_;
+  std::vector<TermRun> terms_;
+};
+
+}  // namespace quorate::wal
