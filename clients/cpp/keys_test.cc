@@ -11,9 +11,9 @@
 namespace quorate {
 namespace {
 
-class WireKeysTest : public ClusterTest {
+class RemoteKeysTest : public ClusterTest {
  protected:
-  WireKeysTest() { client_ = connect(""); }
+  RemoteKeysTest() { client_ = connect(""); }
 
   std::unique_ptr<Client> connect(const std::string& keyspace) {
     const ClientOptions options = {
@@ -39,7 +39,7 @@ class WireKeysTest : public ClusterTest {
   std::unique_ptr<Client> client_;
 };
 
-TEST_F(WireKeysTest, a_write_can_be_conditional_on_an_earlier_read) {
+TEST_F(RemoteKeysTest, a_write_can_be_conditional_on_an_earlier_read) {
   const Result<WriteResult> first = client_->put("k", "1").wait();
   ASSERT_TRUE(first.ok()) << first.status().to_string();
   EXPECT_EQ(first->version, 1u);
@@ -59,7 +59,7 @@ TEST_F(WireKeysTest, a_write_can_be_conditional_on_an_earlier_read) {
   EXPECT_EQ(client_->entry("k").wait().status().code(), Code::kNotFound);
 }
 
-TEST_F(WireKeysTest, a_stale_read_reports_its_maximum_staleness) {
+TEST_F(RemoteKeysTest, a_stale_read_reports_its_maximum_staleness) {
   ASSERT_TRUE(client_->put("{t}k", "v").wait().ok());
   EXPECT_EQ(client_->entry("{t}k").wait()->staleness, Duration());
   const GetOptions recent = {.level = ReadLevel::kBounded, .bound = Duration::seconds(30)};
@@ -84,7 +84,7 @@ TEST_F(WireKeysTest, a_stale_read_reports_its_maximum_staleness) {
   }
 }
 
-TEST_F(WireKeysTest, a_ttl_can_be_set_read_and_removed) {
+TEST_F(RemoteKeysTest, a_ttl_can_be_set_read_and_removed) {
   EXPECT_EQ(client_->ttl("k").wait().status().code(), Code::kNotFound);
   (void)client_->put("k", "v", {.ttl = Duration::seconds(100)}).wait();
   EXPECT_GT(client_->ttl("k").wait()->value(), Duration::seconds(90));
@@ -94,7 +94,7 @@ TEST_F(WireKeysTest, a_ttl_can_be_set_read_and_removed) {
   EXPECT_EQ(*client_->ttl("k").wait(), std::nullopt);
 }
 
-TEST_F(WireKeysTest, a_batch_may_span_all_groups) {
+TEST_F(RemoteKeysTest, a_batch_may_span_all_groups) {
   Client::Pairs pairs;
   Client::Keys keys;
   for (int i = 0; i < 200; ++i) {
@@ -119,7 +119,7 @@ TEST_F(WireKeysTest, a_batch_may_span_all_groups) {
       Code::kAlreadyExists);
 }
 
-TEST_F(WireKeysTest, a_transaction_runs_either_its_then_or_its_else_branch) {
+TEST_F(RemoteKeysTest, a_transaction_runs_either_its_then_or_its_else_branch) {
   const Txn take = {.compares = {{.key = "{u}seat"}},  // version 0: the key does not exist
                     .then = {{"SET", "{u}seat", "12A"}, {"INCR", "{u}sold"}},
                     .otherwise = {{"GET", "{u}seat"}, {"INCR", "{u}seat"}}};
@@ -135,7 +135,7 @@ TEST_F(WireKeysTest, a_transaction_runs_either_its_then_or_its_else_branch) {
             Code::kInvalidArgument);
 }
 
-TEST_F(WireKeysTest, a_rate_limit_grants_no_more_tokens_than_its_bucket_holds) {
+TEST_F(RemoteKeysTest, a_rate_limit_grants_no_more_tokens_than_its_bucket_holds) {
   const RateLimit limit = {.burst = 20, .period = Duration::seconds(1000)};
   std::vector<Pending<RateLimitResult>> asked;
   for (int i = 0; i < 50; ++i) {
@@ -149,7 +149,7 @@ TEST_F(WireKeysTest, a_rate_limit_grants_no_more_tokens_than_its_bucket_holds) {
   EXPECT_GT(client_->rate_limit("api", limit).wait()->retry_after, Duration::seconds(900));
 }
 
-TEST_F(WireKeysTest, a_scan_returns_keys_in_pages) {
+TEST_F(RemoteKeysTest, a_scan_returns_keys_in_pages) {
   for (int i = 0; i < 25; ++i) {
     (void)client_->put("user:" + std::to_string(100 + i), "v").wait();
   }
@@ -169,7 +169,7 @@ TEST_F(WireKeysTest, a_scan_returns_keys_in_pages) {
   EXPECT_EQ(keys.back(), "user:124");
 }
 
-TEST_F(WireKeysTest, a_client_uses_the_keys_of_its_configured_keyspace) {
+TEST_F(RemoteKeysTest, a_client_uses_the_keys_of_its_configured_keyspace) {
   create_keyspace("users");
   const auto users = connect("users");
   ASSERT_TRUE(users->put("ann", R"({"mail":"a@x","age":40})").wait().ok());
@@ -192,7 +192,7 @@ TEST_F(WireKeysTest, a_client_uses_the_keys_of_its_configured_keyspace) {
   EXPECT_EQ(connect("none")->get("k").wait().status().code(), Code::kNotFound);
 }
 
-TEST_F(WireKeysTest, a_collection_has_a_type_and_a_count_instead_of_a_value) {
+TEST_F(RemoteKeysTest, a_collection_has_a_type_and_a_count_instead_of_a_value) {
   auto watch = client_->watch("jobs").wait();
   ASSERT_TRUE(watch.ok()) << watch.status().to_string();
   ASSERT_TRUE(client_->command({"RPUSH", "jobs", "a", "b"}).wait().ok());
@@ -206,7 +206,7 @@ TEST_F(WireKeysTest, a_collection_has_a_type_and_a_count_instead_of_a_value) {
   EXPECT_EQ(databases_[0]->get("jobs").status().code(), Code::kPreconditionFailed);
 }
 
-TEST_F(WireKeysTest, a_watch_receives_each_change_once_while_nodes_restart) {
+TEST_F(RemoteKeysTest, a_watch_receives_each_change_once_while_nodes_restart) {
   auto watch = client_->watch("{w}").wait();
   ASSERT_TRUE(watch.ok()) << watch.status().to_string();
   std::atomic<int> written = 0;

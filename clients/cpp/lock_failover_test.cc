@@ -29,10 +29,10 @@ constexpr uint32_t kNodes = 3;
 
 std::string at(uint16_t port) { return "127.0.0.1:" + std::to_string(port); }
 
-class LeaderIsKilled : public ::testing::Test {
+class LockFailoverTest : public ::testing::Test {
  protected:
   // `here` is the node that runs in this process, or 0 for none.
-  explicit LeaderIsKilled(uint32_t here = 0) {
+  explicit LockFailoverTest(uint32_t here = 0) {
     directory_ = ::testing::TempDir() + "/failover_" +
                  ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
@@ -65,7 +65,7 @@ class LeaderIsKilled : public ::testing::Test {
     }
     cluster_.timeout = Duration::seconds(60);
   }
-  ~LeaderIsKilled() override {
+  ~LockFailoverTest() override {
     database_.reset();
     end_all();
     processes_ = spares_;
@@ -137,9 +137,9 @@ class LeaderIsKilled : public ::testing::Test {
   std::unique_ptr<Database> database_;
 };
 
-class LeaderOfOthersIsKilled : public LeaderIsKilled {
+class OtherLeaderFailoverTest : public LockFailoverTest {
  protected:
-  LeaderOfOthersIsKilled() : LeaderIsKilled(kNodes) {
+  OtherLeaderFailoverTest() : LockFailoverTest(kNodes) {
     EXPECT_EQ(database_->wait_ready(Duration::seconds(60)), Status());
   }
   static std::string stats_of(uint32_t domain) {
@@ -157,7 +157,7 @@ class LeaderOfOthersIsKilled : public LeaderIsKilled {
 
 // Checks that readers never see a partial write while the leader of the group that serves `stats`
 // is killed.
-void LeaderIsKilled::exclude_each_other(const Open& open, const std::string& stats) {
+void LockFailoverTest::exclude_each_other(const Open& open, const std::string& stats) {
   // Updated separately, so only the cluster's lock keeps `left` and `right` equal.
   std::atomic<int> left = 0;
   std::atomic<int> right = 0;
@@ -203,12 +203,12 @@ void LeaderIsKilled::exclude_each_other(const Open& open, const std::string& sta
   EXPECT_EQ(left, right);
 }
 
-TEST_F(LeaderIsKilled, readers_and_writers_still_exclude_each_other) {
+TEST_F(LockFailoverTest, readers_and_writers_still_exclude_each_other) {
   exclude_each_other([this] { return LockSession::connect(cluster_, {}); }, "/v1/locks:stats");
 }
 
 // A session discovers the addresses of the other nodes, but only after its first second.
-TEST_F(LeaderIsKilled, a_session_fails_over_to_a_node_that_is_not_a_seed) {
+TEST_F(LockFailoverTest, a_session_fails_over_to_a_node_that_is_not_a_seed) {
   ClientOptions given = cluster_;
   given.nodes.resize(1);
   const auto session = LockSession::connect(given, {.lease = Duration::seconds(60)});
@@ -220,13 +220,13 @@ TEST_F(LeaderIsKilled, a_session_fails_over_to_a_node_that_is_not_a_seed) {
   EXPECT_TRUE(held.ok()) << held.status().to_string();
 }
 
-TEST_F(LeaderOfOthersIsKilled, embedded_sessions_still_exclude_each_other) {
+TEST_F(OtherLeaderFailoverTest, embedded_sessions_still_exclude_each_other) {
   const uint32_t domain = domain_led_elsewhere();
   exclude_each_other([&] { return LockSession::open(*database_, {.domain = domain}); },
                      stats_of(domain));
 }
 
-TEST_F(LeaderOfOthersIsKilled, a_lock_released_during_the_outage_is_free_afterwards) {
+TEST_F(OtherLeaderFailoverTest, a_lock_released_during_the_outage_is_free_afterwards) {
   const uint32_t domain = domain_led_elsewhere();
   const auto a = LockSession::open(*database_, {.lease = Duration::seconds(60), .domain = domain});
   const auto b = LockSession::open(*database_, {.lease = Duration::seconds(60), .domain = domain});
@@ -241,7 +241,7 @@ TEST_F(LeaderOfOthersIsKilled, a_lock_released_during_the_outage_is_free_afterwa
   EXPECT_FALSE((*a)->lost());
 }
 
-TEST_F(LeaderIsKilled, a_barrier_still_counts_each_participant_once) {
+TEST_F(LockFailoverTest, a_barrier_still_counts_each_participant_once) {
   constexpr uint32_t kParties = 3;
   constexpr uint32_t kRounds = 60;
   std::atomic<uint32_t> come = 0;

@@ -90,9 +90,9 @@ TEST_F(clocks, a_node_that_starts_with_its_clock_ahead_expires_no_key_early) {
   EXPECT_FALSE(is_there(NodeId(2), "b"));
 }
 
-class old_copy : public ::testing::Test {
+class StaleDiskCopyTest : public ::testing::Test {
  protected:
-  explicit old_copy(const std::string& settings = "snapshot_log_bytes 8192\n")
+  explicit StaleDiskCopyTest(const std::string& settings = "snapshot_log_bytes 8192\n")
       : plan(parse_plan("test", kPlan + settings).value()) {
     for (const NodeId id : all.ids()) {
       all.start(id);
@@ -140,9 +140,10 @@ class old_copy : public ::testing::Test {
 // Two nodes acknowledge entries after a disk copy is taken. One is then restored from the copy
 // while the other is down. The parameter is the last leader, which determines whether the new
 // entries get a new term.
-class lost_by_an_old_copy : public old_copy, public ::testing::WithParamInterface<uint32_t> {};
+class StaleCopyLossTest : public StaleDiskCopyTest,
+                          public ::testing::WithParamInterface<uint32_t> {};
 
-TEST_P(lost_by_an_old_copy, a_node_with_writes_that_the_majority_lost_detects_it_and_is_rebuilt) {
+TEST_P(StaleCopyLossTest, a_node_with_writes_that_the_majority_lost_detects_it_and_is_rebuilt) {
   run(Duration::seconds(1));
   const DiskImage::Copy copy = copy_of(1);
   run(Duration::seconds(1));
@@ -163,17 +164,17 @@ TEST_P(lost_by_an_old_copy, a_node_with_writes_that_the_majority_lost_detects_it
   EXPECT_EQ(diverged(1) + diverged(3), 0u);
 }
 
-INSTANTIATE_TEST_SUITE_P(last_leader, lost_by_an_old_copy, ::testing::Values(1u, 2u, 3u));
+INSTANTIATE_TEST_SUITE_P(last_leader, StaleCopyLossTest, ::testing::Values(1u, 2u, 3u));
 
-class quiet_old_copy : public old_copy, public ::testing::WithParamInterface<int> {
+class QuietStaleCopyTest : public StaleDiskCopyTest, public ::testing::WithParamInterface<int> {
  protected:
-  quiet_old_copy() : old_copy("quiet_after 100ms\nsnapshot_log_bytes 100000000\n") {}
+  QuietStaleCopyTest() : StaleDiskCopyTest("quiet_after 100ms\nsnapshot_log_bytes 100000000\n") {}
 };
 
 // The new entries have the same indexes and terms as the lost ones, so the leader considers the
 // logs equal and goes quiet. The diverged replica is then replaced by an empty one, which knows no
 // peers to contact.
-TEST_P(quiet_old_copy, a_diverged_replica_wakes_its_idle_leader_and_is_replaced) {
+TEST_P(QuietStaleCopyTest, a_diverged_replica_wakes_its_idle_leader_and_is_replaced) {
   run(Duration::seconds(1));
   const DiskImage::Copy copy = copy_of(1);
   run(Duration::seconds(1));
@@ -194,9 +195,9 @@ TEST_P(quiet_old_copy, a_diverged_replica_wakes_its_idle_leader_and_is_replaced)
   expect_equal_states();
 }
 
-INSTANTIATE_TEST_SUITE_P(later, quiet_old_copy, ::testing::Range(0, 7));
+INSTANTIATE_TEST_SUITE_P(later, QuietStaleCopyTest, ::testing::Range(0, 7));
 
-TEST_F(old_copy, restoring_an_old_disk_copy_on_one_of_three_nodes_loses_no_write) {
+TEST_F(StaleDiskCopyTest, restoring_an_old_disk_copy_on_one_of_three_nodes_loses_no_write) {
   run(Duration::seconds(1));
   const DiskImage::Copy copy = copy_of(1);
   run(Duration::seconds(2));

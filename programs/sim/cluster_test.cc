@@ -223,9 +223,9 @@ TEST_F(cluster, a_former_leader_drops_the_snapshot_that_it_kept_for_a_transfer) 
 // A new leader's entries overwrite those that the old leader proposed while it was partitioned.
 // Clients must not notice: these commands, and those that reached the node meanwhile, are proposed
 // again in order.
-class displacement : public ::testing::Test {
+class DisplacedProposalTest : public ::testing::Test {
  protected:
-  displacement() {
+  DisplacedProposalTest() {
     for (const NodeId id : all.ids()) {
       all.start(id);
     }
@@ -263,7 +263,7 @@ class displacement : public ::testing::Test {
 // A client may send its next request from a response callback, in the middle of a turn. If the
 // process was suspended in between, the lease that was valid at the start of the turn may have
 // expired.
-TEST_F(displacement, a_read_late_in_a_loop_iteration_checks_the_leader_lease_again) {
+TEST_F(DisplacedProposalTest, a_read_late_in_a_loop_iteration_checks_the_leader_lease_again) {
   // This node is configured to behave as if it had many groups, so a turn also handles the requests
   // that arise during that turn.
   const NodeId crowded(1);
@@ -299,7 +299,7 @@ TEST_F(displacement, a_read_late_in_a_loop_iteration_checks_the_leader_lease_aga
   EXPECT_EQ(read, "new");
 }
 
-TEST_F(displacement, commands_of_overwritten_entries_are_proposed_again_in_order) {
+TEST_F(DisplacedProposalTest, commands_of_overwritten_entries_are_proposed_again_in_order) {
   cut_off();
   put(old_leader, "a");
   run(Duration::millis(5));
@@ -319,7 +319,7 @@ TEST_F(displacement, commands_of_overwritten_entries_are_proposed_again_in_order
   EXPECT_EQ(displaced(), 2u);
 }
 
-TEST_F(displacement, a_write_is_not_proposed_again_once_a_later_write_was_forwarded) {
+TEST_F(DisplacedProposalTest, a_write_is_not_proposed_again_once_a_later_write_was_forwarded) {
   cut_off();
   put(old_leader, "a");
   run(Duration::millis(450));
@@ -334,9 +334,9 @@ TEST_F(displacement, a_write_is_not_proposed_again_once_a_later_write_was_forwar
 
 // Regression test for seed 720101 of the plan lock_clocks. A new leader whose clock is an hour
 // ahead sees an expired wait, while its log holds a grant that it has not applied yet.
-class succession : public ::testing::Test {
+class SkewedNewLeaderTest : public ::testing::Test {
  protected:
-  succession() {
+  SkewedNewLeaderTest() {
     for (const NodeId id : all.ids()) {
       all.start(id);
     }
@@ -416,7 +416,7 @@ TEST(single_node, a_node_paused_for_longer_than_a_lease_gives_lock_owners_time_t
   EXPECT_FALSE(is_held());
 }
 
-TEST_F(succession, a_new_leader_with_a_fast_clock_does_not_expire_leases_it_has_not_seen) {
+TEST_F(SkewedNewLeaderTest, a_new_leader_with_a_fast_clock_does_not_expire_leases_it_has_not_seen) {
   all.end(successor, Cluster::CrashKind::kKill);
   all.clock(successor).jump(Duration::seconds(3'600));
   ASSERT_TRUE(all.start(successor));

@@ -50,14 +50,14 @@ struct Once {
   }
 };
 
-class FailedOnce : public ::testing::TestWithParam<Once> {};
+class RegressionSeedTest : public ::testing::TestWithParam<Once> {};
 
-TEST_P(FailedOnce, a_seed_that_once_failed_now_passes) {
+TEST_P(RegressionSeedTest, a_seed_that_once_failed_now_passes) {
   EXPECT_EQ(run(plan_of(GetParam().plan), GetParam().seed).failure, "") << GetParam().what;
 }
 
 INSTANTIATE_TEST_SUITE_P(
-    run, FailedOnce,
+    run, RegressionSeedTest,
     ::testing::Values(
         Once{"lost_disks", 19, "a second disk was lost before the first had been rebuilt"},
         Once{"full_disk", 3'000'000'408, "a lost committed entry was given the term behind it"},
@@ -67,14 +67,14 @@ INSTANTIATE_TEST_SUITE_P(
         Once{"store_moves", 100'759, "an old command to drain came after the one to go on"}),
     [](const auto& once) { return std::string(once.param.plan); });
 
-class SameRun : public ::testing::TestWithParam<std::string> {};
+class DeterminismTest : public ::testing::TestWithParam<std::string> {};
 
-TEST_P(SameRun, the_same_seed_gives_the_same_run) {
+TEST_P(DeterminismTest, the_same_seed_gives_the_same_run) {
   const SimulationPlan plan = plan_of(GetParam());
   EXPECT_EQ(run(plan, 2).hash, run(plan, 2).hash);
 }
 
-INSTANTIATE_TEST_SUITE_P(run, SameRun, ::testing::Values("placement", "crashes", "redis"),
+INSTANTIATE_TEST_SUITE_P(run, DeterminismTest, ::testing::Values("placement", "crashes", "redis"),
                          [](const auto& plan) { return plan.param; });
 
 }  // namespace

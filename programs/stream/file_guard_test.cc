@@ -11,14 +11,14 @@
 namespace quorate::stream {
 namespace {
 
-class Files : public testing::Test {
+class FileFenceTest : public testing::Test {
  protected:
-  Files() : path_(testing::TempDir() + "/quorate-file-XXXXXX") {
+  FileFenceTest() : path_(testing::TempDir() + "/quorate-file-XXXXXX") {
     ::close(::mkstemp(path_.data()));
     table_.name = "out";
     table_.options = {{"connector", "file"}, {"path", path_}};
   }
-  ~Files() override {
+  ~FileFenceTest() override {
     std::filesystem::remove(path_);
     std::filesystem::remove(path_ + ".owner");
   }
@@ -41,7 +41,7 @@ class Files : public testing::Test {
   int newest_ = 0;
 };
 
-TEST_F(Files, a_superseded_job_attempt_cannot_change_the_file) {
+TEST_F(FileFenceTest, a_superseded_job_attempt_cannot_change_the_file) {
   const auto first = open_output(table_, false, attempt());
   ASSERT_TRUE(first.ok()) << first.status().message();
   EXPECT_TRUE(first->put(0, "one\n").ok());
@@ -55,7 +55,7 @@ TEST_F(Files, a_superseded_job_attempt_cannot_change_the_file) {
   EXPECT_TRUE(last->put(8, "three\n").ok());
 }
 
-TEST_F(Files, two_jobs_cannot_write_to_one_file) {
+TEST_F(FileFenceTest, two_jobs_cannot_write_to_one_file) {
   const auto first = open_output(table_, false, attempt());
   ASSERT_TRUE(first.ok()) << first.status().message();
   const auto other = open_output(

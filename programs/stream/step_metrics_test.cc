@@ -20,9 +20,9 @@ kernel::PlanNode node(Kind kind, std::vector<size_t> inputs, const std::string& 
 
 // bid --> where --> group by --> hot
 //  '----> copy
-class StepsTest : public testing::Test {
+class StepMetricsTest : public testing::Test {
  protected:
-  StepsTest() {
+  StepMetricsTest() {
     kernel::Plan plan;
     plan.nodes = {node(Kind::kSource, {}, "bid"), node(Kind::kMap, {0}, "columns"),
                   node(Kind::kMap, {1}, "where (price > 100)"), node(Kind::kMap, {2}, "select x"),
@@ -46,7 +46,7 @@ class StepsTest : public testing::Test {
   StepMetrics steps_{kBegin};
 };
 
-TEST_F(StepsTest, internal_operators_are_attributed_to_the_preceding_step) {
+TEST_F(StepMetricsTest, internal_operators_are_attributed_to_the_preceding_step) {
   const std::vector<StepLoad> loads = steps_.take_load(kBegin + 1s);
   std::vector<std::string> shown;
   for (const StepLoad& load : loads) {
@@ -60,7 +60,7 @@ TEST_F(StepsTest, internal_operators_are_attributed_to_the_preceding_step) {
                                              "hot <- group by x", "copy <- bid"}));
 }
 
-TEST_F(StepsTest, rows_and_time_are_shown_by_step_and_thread) {
+TEST_F(StepMetricsTest, rows_and_time_are_shown_by_step_and_thread) {
   steps_.note(0, work());
   steps_.note(1, work());
   steps_.note(1, work());
@@ -73,7 +73,7 @@ TEST_F(StepsTest, rows_and_time_are_shown_by_step_and_thread) {
   EXPECT_EQ(loads[4].rows_per_second, 120u);
 }
 
-TEST_F(StepsTest, the_hottest_key_across_all_threads_is_shown) {
+TEST_F(StepMetricsTest, the_hottest_key_across_all_threads_is_shown) {
   HotKeyCounter first;
   first.add("a", 30);
   first.add("b", 20);
@@ -90,7 +90,7 @@ TEST_F(StepsTest, the_hottest_key_across_all_threads_is_shown) {
   EXPECT_EQ(loads[1].hot_key, "") << "it does not group";
 }
 
-TEST_F(StepsTest, operator_metrics_are_reported_at_most_once_a_second) {
+TEST_F(StepMetricsTest, operator_metrics_are_reported_at_most_once_a_second) {
   EXPECT_TRUE(steps_.take_load(kBegin + 999ms).empty());
   EXPECT_FALSE(steps_.take_load(kBegin + 1s).empty());
   EXPECT_TRUE(steps_.take_load(kBegin + 1999ms).empty());

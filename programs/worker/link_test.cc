@@ -120,9 +120,9 @@ class ToyNode {
   std::thread acceptor_;
 };
 
-class Links : public ::testing::Test {
+class ClusterLinkTest : public ::testing::Test {
  protected:
-  ~Links() override {
+  ~ClusterLinkTest() override {
     link_.reset();
     close(wake_);
     std::filesystem::remove(path_);
@@ -174,26 +174,26 @@ class Links : public ::testing::Test {
   std::optional<ClusterLink> link_;
 };
 
-TEST_F(Links, a_worker_that_the_cluster_refuses_does_not_start) {
+TEST_F(ClusterLinkTest, a_worker_that_the_cluster_refuses_does_not_start) {
   node_.refuse("register", "permission_denied");
   EXPECT_EQ(start().code(), Code::kPermissionDenied);
 }
 
-TEST_F(Links, a_lease_that_arrives_twice_runs_once) {
+TEST_F(ClusterLinkTest, a_lease_that_arrives_twice_runs_once) {
   ASSERT_EQ(start(), Status());
   EXPECT_EQ(lease({"3-1-7"}), Attempts{"3-1-7"});
   EXPECT_EQ(lease({"3-1-7", "3-2-8"}), Attempts{"3-2-8"});
   EXPECT_EQ(node_.heard("next", 2), R"({"instance":1,"after":9,"wait":"20000ms"})");
 }
 
-TEST_F(Links, a_poll_whose_response_is_lost_is_followed_by_the_next_sequence_number) {
+TEST_F(ClusterLinkTest, a_poll_whose_response_is_lost_is_followed_by_the_next_sequence_number) {
   node_.plan("take", ToyNode::kLost);
   ASSERT_EQ(start(), Status());
   EXPECT_EQ(node_.heard("take", 1), R"({"instance":1,"number":1,"limit":256,"push":true})");
   EXPECT_EQ(node_.heard("take", 2), R"({"instance":1,"number":2,"limit":256,"push":true})");
 }
 
-TEST_F(Links, a_worker_resends_a_task_result_until_it_is_acknowledged) {
+TEST_F(ClusterLinkTest, a_worker_resends_a_task_result_until_it_is_acknowledged) {
   node_.plan("report", ToyNode::kLost);
   ASSERT_EQ(start(), Status());
   (void)lease({"3-1-7"});
@@ -203,7 +203,7 @@ TEST_F(Links, a_worker_resends_a_task_result_until_it_is_acknowledged) {
   EXPECT_EQ(node_.heard("report", 2), R"({"results":[{"attempt":"3-1-7","verdict":"passed"}]})");
 }
 
-TEST_F(Links, a_refused_result_does_not_affect_the_other_results) {
+TEST_F(ClusterLinkTest, a_refused_result_does_not_affect_the_other_results) {
   node_.refuse("report", "invalid_argument");
   node_.refuse("report", "invalid_argument");
   ASSERT_EQ(start(), Status());
@@ -213,7 +213,7 @@ TEST_F(Links, a_refused_result_does_not_affect_the_other_results) {
   EXPECT_EQ(node_.heard("report", 3), R"({"results":[{"attempt":"3-2-7","verdict":"passed"}]})");
 }
 
-TEST_F(Links, an_attempt_that_is_cancelled_before_it_arrives_does_not_start) {
+TEST_F(ClusterLinkTest, an_attempt_that_is_cancelled_before_it_arrives_does_not_start) {
   ASSERT_EQ(start(), Status());
   (void)node_.heard("next");
   node_.plan("beat", R"({"stop":["3-1-7"]})");
@@ -221,34 +221,34 @@ TEST_F(Links, an_attempt_that_is_cancelled_before_it_arrives_does_not_start) {
   EXPECT_EQ(lease({"3-1-7", "3-2-7"}), Attempts{"3-2-7"});
 }
 
-TEST_F(Links, a_superseded_attempt_is_stopped) {
+TEST_F(ClusterLinkTest, a_superseded_attempt_is_stopped) {
   ASSERT_EQ(start(), Status());
   (void)lease({"3-1-7"});
   node_.plan("beat", R"({"stop":["3-1-7"]})");
   EXPECT_TRUE(comes([this] { return link_->drain_updates().stop == Attempts{"3-1-7"}; }));
 }
 
-TEST_F(Links, a_worker_that_the_cluster_has_forgotten_registers_again) {
+TEST_F(ClusterLinkTest, a_worker_that_the_cluster_has_forgotten_registers_again) {
   node_.refuse("beat", "not_found");
   ASSERT_EQ(start(), Status());
   EXPECT_EQ(node_.heard("beat", 2), R"({"instance":2})");
   EXPECT_EQ(link_->failure(), Status());
 }
 
-TEST_F(Links, a_draining_worker_reports_its_leases_and_accepts_no_new_tasks) {
+TEST_F(ClusterLinkTest, a_draining_worker_reports_its_leases_and_accepts_no_new_tasks) {
   ASSERT_EQ(start(), Status());
   (void)lease({"3-1-7"});
   link_->drain();
   EXPECT_EQ(node_.heard("take", 2), R"({"instance":1,"number":2,"limit":0,"held":["3-1-7"]})");
 }
 
-TEST_F(Links, tasks_that_cannot_run_here_are_given_back_with_the_reason) {
+TEST_F(ClusterLinkTest, tasks_that_cannot_run_here_are_given_back_with_the_reason) {
   ASSERT_EQ(start(), Status());
   link_->refuse(lease({"3-1-7"}), "no /src");
   EXPECT_EQ(node_.heard("return"), R"({"attempts":["3-1-7"],"unfit":true,"reason":"no /src"})");
 }
 
-TEST_F(Links, the_results_of_an_earlier_process_are_reported) {
+TEST_F(ClusterLinkTest, the_results_of_an_earlier_process_are_reported) {
   AttemptJournal::open(path_)->keep(
       {{.attempt = "3-1-7", .outcome = runner::Outcome::kFailed, .code = 2}});
   ASSERT_EQ(start(), Status());

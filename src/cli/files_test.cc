@@ -9,10 +9,10 @@
 namespace quorate::cli {
 namespace {
 
-class Files : public ::testing::Test {
+class CliFilesTest : public ::testing::Test {
  protected:
-  Files() : path_(::testing::TempDir() + "files-" + std::to_string(::getpid())) {}
-  ~Files() override { std::filesystem::remove(path_); }
+  CliFilesTest() : path_(::testing::TempDir() + "files-" + std::to_string(::getpid())) {}
+  ~CliFilesTest() override { std::filesystem::remove(path_); }
 
   void store(std::string_view bytes) const {
     const Result<File> file = create_file(path_);
@@ -32,7 +32,7 @@ class Files : public ::testing::Test {
   const std::string path_;
 };
 
-TEST_F(Files, a_written_file_is_read_back) {
+TEST_F(CliFilesTest, a_written_file_is_read_back) {
   const std::string bytes = std::string(200'000, 'x') + '\0' + "end";
   store(bytes);
   EXPECT_EQ(*read_file(path_), bytes);
@@ -40,14 +40,14 @@ TEST_F(Files, a_written_file_is_read_back) {
   EXPECT_EQ(*read_file(path_), "");
 }
 
-TEST_F(Files, lines_are_read_with_and_without_a_final_newline) {
+TEST_F(CliFilesTest, lines_are_read_with_and_without_a_final_newline) {
   store("one\n\nthree\n");
   EXPECT_EQ(lines(), "one||three|");
   store("one\ntwo");
   EXPECT_EQ(lines(), "one|two|");
 }
 
-TEST_F(Files, reading_a_directory_is_an_error) {
+TEST_F(CliFilesTest, reading_a_directory_is_an_error) {
   const std::string directory = ::testing::TempDir();
   EXPECT_EQ(read_file(directory).status().code(), Code::kNotFound);
   EXPECT_EQ(check_readable(directory).code(), Code::kNotFound);
@@ -59,7 +59,7 @@ TEST_F(Files, reading_a_directory_is_an_error) {
             "cannot read " + path_ + ": No such file or directory");
 }
 
-TEST_F(Files, a_full_disk_is_an_environment_error) {
+TEST_F(CliFilesTest, a_full_disk_is_an_environment_error) {
   const Result<File> file = create_file("/dev/full");
   ASSERT_TRUE(file.ok());
   const std::string much(1'000'000, 'x');

@@ -10,7 +10,7 @@
 namespace quorate::kv {
 namespace {
 
-class KvKeyCommands : public KvParts {
+class KeyCommandExecutorTest : public KvComponentTest {
  protected:
   template <class V>
   Answer run(const V& command) {
@@ -21,7 +21,7 @@ class KvKeyCommands : public KvParts {
   KeyCommandExecutor commands{keys};
 };
 
-TEST_F(KvKeyCommands, a_put_can_return_the_value_that_it_overwrote) {
+TEST_F(KeyCommandExecutorTest, a_put_can_return_the_value_that_it_overwrote) {
   set("a", "old");
   const auto written = std::get<PutResult>(
       run(Put{.keyspace = kShop, .key = "a", .value = "new", .with_previous = true}));
@@ -30,14 +30,14 @@ TEST_F(KvKeyCommands, a_put_can_return_the_value_that_it_overwrote) {
   EXPECT_EQ(written.revision, Revision(2));
 }
 
-TEST_F(KvKeyCommands, the_revision_of_a_put_comes_after_the_expiry_that_it_causes) {
+TEST_F(KeyCommandExecutorTest, the_revision_of_a_put_comes_after_the_expiry_that_it_causes) {
   set("a", "old", second(100));
   const auto written = std::get<PutResult>(run(Put{.keyspace = kShop, .key = "a", .value = "new"}));
   EXPECT_EQ(written.revision, Revision(3));
   EXPECT_EQ(written.version, 1u);
 }
 
-TEST_F(KvKeyCommands, removing_small_keys_counts_against_the_work_limit_of_a_log_entry) {
+TEST_F(KeyCommandExecutorTest, removing_small_keys_counts_against_the_work_limit_of_a_log_entry) {
   for (int number = 0; number < 1'000; ++number) {
     set("kept" + std::to_string(number), "");
     set("short-lived" + std::to_string(number), "", second(101));
@@ -56,7 +56,7 @@ TEST_F(KvKeyCommands, removing_small_keys_counts_against_the_work_limit_of_a_log
   EXPECT_EQ(refusal_of(run(batch)), Code::kOk);
 }
 
-TEST_F(KvKeyCommands, a_batch_beyond_the_quota_writes_nothing) {
+TEST_F(KeyCommandExecutorTest, a_batch_beyond_the_quota_writes_nothing) {
   spaces.put(kShop, {.keys_max = 2});
   EXPECT_EQ(
       refusal_of(run(PutMany{.keyspace = kShop, .items = {{"a", "1"}, {"b", "2"}, {"c", "3"}}})),
@@ -68,7 +68,7 @@ TEST_F(KvKeyCommands, a_batch_beyond_the_quota_writes_nothing) {
   EXPECT_EQ(value_of("a"), "3");
 }
 
-TEST_F(KvKeyCommands, a_rate_limit_bucket_is_deleted_once_it_has_refilled) {
+TEST_F(KeyCommandExecutorTest, a_rate_limit_bucket_is_deleted_once_it_has_refilled) {
   const RateLimit take{.keyspace = kShop, .name = "b"};
   EXPECT_TRUE(std::get<RateLimitResult>(take_tokens(keys, take, context.at)).allowed);
   EXPECT_FALSE(std::get<RateLimitResult>(take_tokens(keys, take, context.at)).allowed);

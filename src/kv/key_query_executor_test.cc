@@ -10,12 +10,12 @@
 namespace quorate::kv {
 namespace {
 
-class KvKeyQueries : public KvParts {
+class KeyQueryExecutorTest : public KvComponentTest {
  protected:
   const KeyQueryExecutor queries{keys};
 };
 
-TEST_F(KvKeyQueries, a_decompressed_value_stays_valid_while_a_second_key_is_read) {
+TEST_F(KeyQueryExecutorTest, a_decompressed_value_stays_valid_while_a_second_key_is_read) {
   set("a", std::string(5'000, 'a'));
   set("b", std::string(5'000, 'b'));
   const Item first = queries.get(kShop, "a", context.at);
@@ -24,7 +24,7 @@ TEST_F(KvKeyQueries, a_decompressed_value_stays_valid_while_a_second_key_is_read
   EXPECT_EQ(other.value, std::string(5'000, 'b'));
 }
 
-TEST_F(KvKeyQueries, a_scan_skips_expired_keys_and_changes_nothing) {
+TEST_F(KeyQueryExecutorTest, a_scan_skips_expired_keys_and_changes_nothing) {
   set("a", "1", second(101));
   set("b", "2");
   set("c", "3");
@@ -37,7 +37,7 @@ TEST_F(KvKeyQueries, a_scan_skips_expired_keys_and_changes_nothing) {
   EXPECT_EQ(keys.digest(), digest);
 }
 
-TEST_F(KvKeyQueries, change_queries_must_start_within_the_retained_history) {
+TEST_F(KeyQueryExecutorTest, change_queries_must_start_within_the_retained_history) {
   log.reset(Revision(5));
   set("a", "1");
   for (const auto& [after, code] : {std::pair(4u, Code::kPreconditionFailed),

@@ -10,9 +10,9 @@
 namespace quorate::kv {
 namespace {
 
-using KvKeys = KvParts;
+using KeyStoreTest = KvComponentTest;
 
-TEST_F(KvKeys, a_write_to_an_expired_key_records_the_expiry_as_a_separate_change) {
+TEST_F(KeyStoreTest, a_write_to_an_expired_key_records_the_expiry_as_a_separate_change) {
   set("a", "old", second(101));
   context.at = second(101);
   EXPECT_EQ(value_of("a"), "(none)");
@@ -23,7 +23,7 @@ TEST_F(KvKeys, a_write_to_an_expired_key_records_the_expiry_as_a_separate_change
   EXPECT_EQ(keys.next_expiry(), Stamp::never());
 }
 
-TEST_F(KvKeys, a_compressed_value_counts_with_its_original_size_and_survives_a_touch) {
+TEST_F(KeyStoreTest, a_compressed_value_counts_with_its_original_size_and_survives_a_touch) {
   const std::string value(5'000, 'x');
   set("a", value);
   KeyHandle handle(kShop, "a");
@@ -35,7 +35,7 @@ TEST_F(KvKeys, a_compressed_value_counts_with_its_original_size_and_survives_a_t
   EXPECT_EQ(keys.next_expiry(), second(200));
 }
 
-TEST_F(KvKeys, expired_keys_make_room_in_a_keyspace_with_a_quota) {
+TEST_F(KeyStoreTest, expired_keys_make_room_in_a_keyspace_with_a_quota) {
   spaces.put(kShop, {.keys_max = 1});
   set("a", "1", second(101));
   KeyHandle handle(kShop, "b");
@@ -45,7 +45,7 @@ TEST_F(KvKeys, expired_keys_make_room_in_a_keyspace_with_a_quota) {
   EXPECT_TRUE(keys.check_write(handle, "2", second(101)).ok());
 }
 
-TEST_F(KvKeys, records_expire_in_the_order_of_their_times) {
+TEST_F(KeyStoreTest, records_expire_in_the_order_of_their_times) {
   const TableKey bucket(kShop, RecordKind::kBucket, "b");
   set("a", "1", second(300));
   keys.put_expiring(table.locate(bucket.view()), encode_bucket({second(200), {}}), Stamp::never(),
@@ -57,7 +57,7 @@ TEST_F(KvKeys, records_expire_in_the_order_of_their_times) {
   EXPECT_EQ(table.size(), 0u);
 }
 
-TEST_F(KvKeys, the_commands_of_a_log_entry_share_one_work_limit) {
+TEST_F(KeyStoreTest, the_commands_of_a_log_entry_share_one_work_limit) {
   const std::string value(limits::kValueBytesMax, 'x');
   next();
   while (keys.begin(context)) {

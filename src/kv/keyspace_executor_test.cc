@@ -8,7 +8,7 @@
 namespace quorate::kv {
 namespace {
 
-class KvKeyspaceCommands : public KvParts {
+class KeyspaceExecutorTest : public KvComponentTest {
  protected:
   template <class V>
   uint64_t steps_of(const V& command) {
@@ -20,7 +20,7 @@ class KvKeyspaceCommands : public KvParts {
   KeyspaceExecutor commands{keys, log, rows, spaces, indexes};
 };
 
-TEST_F(KvKeyspaceCommands, quota_and_compression_settings_are_versioned_independently) {
+TEST_F(KeyspaceExecutorTest, quota_and_compression_settings_are_versioned_independently) {
   EXPECT_EQ(steps_of(SetKeyspace{.keyspace = kShop, .revision = 5, .keys_max = 9}), 1u);
   EXPECT_EQ(steps_of(SetKeyspace{.keyspace = kShop, .revision = 4, .keys_max = 1}), 0u);
   EXPECT_EQ(steps_of(SetCompression{.keyspace = kShop, .revision = 3, .above = 0}), 1u);
@@ -28,7 +28,7 @@ TEST_F(KvKeyspaceCommands, quota_and_compression_settings_are_versioned_independ
   EXPECT_EQ(spaces.record(kShop).compress_above, 0u);
 }
 
-TEST_F(KvKeyspaceCommands, a_dropped_keyspace_is_deleted_incrementally_but_keeps_its_record) {
+TEST_F(KeyspaceExecutorTest, a_dropped_keyspace_is_deleted_incrementally_but_keeps_its_record) {
   EXPECT_EQ(steps_of(CreateIndex{.keyspace = kShop, .index = "n", .path = "n"}), 1u);
   EXPECT_FALSE(commands.has_work());
   set("a", R"({"n":1})", second(200));
@@ -45,7 +45,7 @@ TEST_F(KvKeyspaceCommands, a_dropped_keyspace_is_deleted_incrementally_but_keeps
   EXPECT_EQ(spaces.record(kShop).drop_state, KeyspaceRecord::DropState::kRemoved);
 }
 
-TEST_F(KvKeyspaceCommands, dropping_a_keyspace_deletes_only_its_own_redis_databases) {
+TEST_F(KeyspaceExecutorTest, dropping_a_keyspace_deletes_only_its_own_redis_databases) {
   const KeyspaceId own = keyspace_of(kShop, 15);
   const KeyspaceId neighbour = keyspace_of(kShop + 1, 1);
   for (const KeyspaceId database : {own, neighbour}) {
@@ -80,7 +80,7 @@ TEST(KvDatabases, each_database_has_its_own_id_and_only_the_rights_of_its_keyspa
   }
 }
 
-TEST_F(KvKeyspaceCommands, an_unfinished_index_build_is_found_and_resumed) {
+TEST_F(KeyspaceExecutorTest, an_unfinished_index_build_is_found_and_resumed) {
   set("a", "1");
   ASSERT_TRUE(*indexes.create({.keyspace = kShop, .index = "n", .path = "n"}, true));
   commands.find_work();

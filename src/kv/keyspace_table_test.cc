@@ -6,7 +6,7 @@
 namespace quorate::kv {
 namespace {
 
-class KvSpaces : public ::testing::Test {
+class KeyspaceTableTest : public ::testing::Test {
  protected:
   static constexpr KeyspaceId kShop{7};
   Table table;
@@ -14,7 +14,7 @@ class KvSpaces : public ::testing::Test {
   KeyspaceTable spaces{table, eviction};
 };
 
-TEST_F(KvSpaces, usage_counters_of_an_empty_unconfigured_keyspace_are_removed) {
+TEST_F(KeyspaceTableTest, usage_counters_of_an_empty_unconfigured_keyspace_are_removed) {
   spaces.count(kShop, {.keys = 2, .bytes = 30, .saved = 5, .expiring = 1});
   spaces.count(KeyspaceId(8), {.keys = 1, .bytes = 4});
   EXPECT_EQ(spaces.usage(kShop).saved_bytes, 5u);
@@ -23,7 +23,7 @@ TEST_F(KvSpaces, usage_counters_of_an_empty_unconfigured_keyspace_are_removed) {
   spaces.check_invariants({{KeyspaceId(8), {.keys = 1, .bytes = 4}}});
 }
 
-TEST_F(KvSpaces, a_quota_refuses_only_growth) {
+TEST_F(KeyspaceTableTest, a_quota_refuses_only_growth) {
   spaces.put(kShop, {.keys_max = 2, .bytes_max = 100});
   spaces.count(kShop, {.keys = 2, .bytes = 90});
   EXPECT_TRUE(spaces.check_room(kShop, 0, 10).ok());
@@ -36,7 +36,7 @@ TEST_F(KvSpaces, a_quota_refuses_only_growth) {
   EXPECT_FALSE(spaces.has_any_quota());
 }
 
-TEST_F(KvSpaces, the_databases_share_the_quota_of_the_default_keyspace) {
+TEST_F(KeyspaceTableTest, the_databases_share_the_quota_of_the_default_keyspace) {
   spaces.put({}, {.keys_max = 2});
   spaces.count(kShop, {.keys = 5, .bytes = 5});
   spaces.count(keyspace_of({}, 3), {.keys = 1, .bytes = 1});
@@ -45,7 +45,7 @@ TEST_F(KvSpaces, the_databases_share_the_quota_of_the_default_keyspace) {
   EXPECT_EQ(spaces.check_room(keyspace_of({}, 1), 1, 1).code(), Code::kQuotaExceeded);
 }
 
-TEST_F(KvSpaces, an_evicting_keyspace_may_exceed_its_quota_but_a_single_value_may_not) {
+TEST_F(KeyspaceTableTest, an_evicting_keyspace_may_exceed_its_quota_but_a_single_value_may_not) {
   spaces.put(kShop, {.bytes_max = 100});
   spaces.count(kShop, {.keys = 1, .bytes = 100});
   eviction.add_policy(kShop, "allkeys-lru");
@@ -53,7 +53,7 @@ TEST_F(KvSpaces, an_evicting_keyspace_may_exceed_its_quota_but_a_single_value_ma
   EXPECT_EQ(spaces.check_room(kShop, 1, 101).code(), Code::kQuotaExceeded);
 }
 
-TEST_F(KvSpaces, a_dropped_keyspace_refuses_writes_also_after_a_restore) {
+TEST_F(KeyspaceTableTest, a_dropped_keyspace_refuses_writes_also_after_a_restore) {
   ASSERT_TRUE(
       spaces.restore(kShop, encode_space({.drop_state = KeyspaceRecord::DropState::kIsRemoved})));
   EXPECT_EQ(spaces.check_room(kShop, 0, 0).code(), Code::kNotFound);

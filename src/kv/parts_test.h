@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// KvParts: a fixture with KeyStore and its dependencies, for testing parts of the key-value
+// KvComponentTest: a fixture with KeyStore and its dependencies, for testing parts of the key-value
 // machine.
 #pragma once
 
@@ -13,7 +13,7 @@
 
 namespace quorate::kv {
 
-class KvParts : public ::testing::Test {
+class KvComponentTest : public ::testing::Test {
  protected:
   static constexpr KeyspaceId kShop{7};
 

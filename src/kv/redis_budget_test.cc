@@ -11,7 +11,7 @@
 namespace quorate::kv {
 namespace {
 
-class KvBudget : public ::testing::Test {
+class RedisBudgetTest : public ::testing::Test {
  protected:
   static constexpr redis::WorkBudget kSteps{.steps = 50'000};
   static constexpr redis::WorkBudget kMemory{.memory_bytes = 256 * 1024};
@@ -98,7 +98,7 @@ class KvBudget : public ::testing::Test {
   bool shares_entry = false;
 };
 
-TEST_F(KvBudget, a_command_that_exceeds_its_step_budget_is_undone) {
+TEST_F(RedisBudgetTest, a_command_that_exceeds_its_step_budget_is_undone) {
   start(kSteps);
   run("zadd z" + numbered(500, " 1 m"));
   run("sadd s" + numbered(500, " m"));
@@ -116,7 +116,7 @@ TEST_F(KvBudget, a_command_that_exceeds_its_step_budget_is_undone) {
                  {.kind = kAtomic});
 }
 
-TEST_F(KvBudget, the_commands_of_a_transaction_or_a_script_share_one_step_budget) {
+TEST_F(RedisBudgetTest, the_commands_of_a_transaction_or_a_script_share_one_step_budget) {
   start(kSteps);
   run("set text " + times(300, "0"));
   EXPECT_EQ(run("lcs text text len"), ":300\r\n");
@@ -126,14 +126,14 @@ TEST_F(KvBudget, the_commands_of_a_transaction_or_a_script_share_one_step_budget
   expect_refusal("work", "eval " + script + " 0", {.is_speculative = true});
 }
 
-TEST_F(KvBudget, a_script_that_catches_the_error_of_the_budget_cannot_call_another_command) {
+TEST_F(RedisBudgetTest, a_script_that_catches_the_error_of_the_budget_cannot_call_another_command) {
   start(kSteps);
   run("set text " + times(300, "0"));
   const std::string script = "for\ti=1,10\tdo\tredis.pcall('lcs','text','text')end\terror('end')";
   expect_refusal("work", "eval " + script + " 0", {.is_speculative = true});
 }
 
-TEST_F(KvBudget, undo_records_count_against_the_memory_limit_of_a_command) {
+TEST_F(RedisBudgetTest, undo_records_count_against_the_memory_limit_of_a_command) {
   start(kMemory);
   run("rpush l " + times(20'000, "x"));
   EXPECT_EQ(run("copy l d replace;copy l d replace", {.kind = kAtomic}), ":1\r\n:1\r\n");
@@ -143,14 +143,14 @@ TEST_F(KvBudget, undo_records_count_against_the_memory_limit_of_a_command) {
   expect_refusal("memory", "xclaim x " + name + " c 0" + times(100, " 0-1") + " force justid");
 }
 
-TEST_F(KvBudget, data_that_a_command_adds_counts_against_its_memory_limit) {
+TEST_F(RedisBudgetTest, data_that_a_command_adds_counts_against_its_memory_limit) {
   start(kMemory);
   const std::string name = times(4'096, "n");
   run(times(100, "xadd x * f v;") + "xgroup create x " + name + " 0");
   expect_refusal("memory", "xreadgroup group " + name + " " + name + " streams x >");
 }
 
-TEST_F(KvBudget, temporary_buffers_count_against_the_memory_limit_until_the_command_ends) {
+TEST_F(RedisBudgetTest, temporary_buffers_count_against_the_memory_limit_until_the_command_ends) {
   start(kMemory);
   run("set value " + times(10'000, "x"));
   run("rpush few" + times(10, " value") + ";rpush many" + times(100, " value"));
@@ -161,7 +161,7 @@ TEST_F(KvBudget, temporary_buffers_count_against_the_memory_limit_until_the_comm
 }
 
 // The same notifications are sent for expired keys, where the machine cannot yield.
-TEST_F(KvBudget, the_cost_of_a_notification_does_not_grow_with_the_patterns) {
+TEST_F(RedisBudgetTest, the_cost_of_a_notification_does_not_grow_with_the_patterns) {
   start(kSteps);
   run("_set notify-keyspace-events KEA");
   for (int listener = 1; listener <= 100; ++listener) {
@@ -170,20 +170,21 @@ TEST_F(KvBudget, the_cost_of_a_notification_does_not_grow_with_the_patterns) {
   EXPECT_EQ(run("set a 1"), "+OK\r\n");
 }
 
-TEST_F(KvBudget, accessing_one_bit_of_a_large_value_is_cheap) {
+TEST_F(RedisBudgetTest, accessing_one_bit_of_a_large_value_is_cheap) {
   start(kSteps);
   run("setbit bits 8000000 1");
   EXPECT_EQ(run(times(1'000, "getbit bits 1;"), {.kind = kAtomic}), times(1'000, ":0\r\n"));
 }
 
-TEST_F(KvBudget, a_pipeline_batch_stops_after_a_command_that_nearly_exhausts_the_work_limit) {
+TEST_F(RedisBudgetTest,
+       a_pipeline_batch_stops_after_a_command_that_nearly_exhausts_the_work_limit) {
   start(kSteps);
   run("set text " + times(620, "0"));  // LCS takes 97% of the steps
   EXPECT_EQ(run(times(30, "set a 1;") + times(100, "lcs text text len;")),
             times(30, "+OK\r\n") + ":620\r\n");
 }
 
-TEST_F(KvBudget, a_command_after_an_expensive_one_in_the_same_log_entry_is_refused) {
+TEST_F(RedisBudgetTest, a_command_after_an_expensive_one_in_the_same_log_entry_is_refused) {
   start(kSteps);
   run("set text " + times(300, "0"));
   shares_entry = true;
@@ -193,7 +194,7 @@ TEST_F(KvBudget, a_command_after_an_expensive_one_in_the_same_log_entry_is_refus
   EXPECT_EQ(run("incr n"), ":1\r\n");
 }
 
-TEST_F(KvBudget, a_long_sort_yields_while_it_compares_elements) {
+TEST_F(RedisBudgetTest, a_long_sort_yields_while_it_compares_elements) {
   start({});
   run("rpush l" + numbered(4'096, " "));
   yielder.count = 0;
@@ -204,7 +205,7 @@ TEST_F(KvBudget, a_long_sort_yields_while_it_compares_elements) {
 }
 
 // The charges decide whether a command is undone, so an optimization must not change them.
-TEST_F(KvBudget, optimized_commands_are_charged_a_fixed_number_of_work_steps) {
+TEST_F(RedisBudgetTest, optimized_commands_are_charged_a_fixed_number_of_work_steps) {
   start({});
   run("setrange string 5000 x;sadd few m1 m50 other;sadd small" + numbered(100, " m") +
       ";sadd large" + numbered(200, " m"));

@@ -12,7 +12,7 @@
 namespace quorate::kv {
 namespace {
 
-class KvRedisPart : public KvParts {
+class RedisExecutorTest : public KvComponentTest {
  protected:
   static std::string encoded_words(const std::vector<std::string_view>& words) {
     std::string bytes;
@@ -39,7 +39,7 @@ class KvRedisPart : public KvParts {
   RedisExecutor part{keys, log, rows, undo, {}};
 };
 
-TEST_F(KvRedisPart, a_read_only_pipeline_stops_at_the_first_write) {
+TEST_F(RedisExecutorTest, a_read_only_pipeline_stops_at_the_first_write) {
   set("a", "1");
   const std::string commands = encoded_words({"GET", "a"}) + encoded_words({"DEL", "a"});
   const auto ran = std::get<RedisBatchResult>(
@@ -49,7 +49,7 @@ TEST_F(KvRedisPart, a_read_only_pipeline_stops_at_the_first_write) {
   EXPECT_EQ(value_of("a"), "1");
 }
 
-TEST_F(KvRedisPart, a_popped_element_is_put_back_unless_the_pop_is_acknowledged) {
+TEST_F(RedisExecutorTest, a_popped_element_is_put_back_unless_the_pop_is_acknowledged) {
   EXPECT_EQ(reply_to({"RPUSH", "l", "x"}), ":1\r\n");
   reply_to({"BLPOP", "l", "0"}, {.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = "connection"});
   EXPECT_EQ(reply_to({"LLEN", "l"}), ":0\r\n");
@@ -59,7 +59,7 @@ TEST_F(KvRedisPart, a_popped_element_is_put_back_unless_the_pop_is_acknowledged)
   EXPECT_EQ(part.next_due(), Stamp::never());
 }
 
-TEST_F(KvRedisPart, the_leader_evicts_down_to_the_quota) {
+TEST_F(RedisExecutorTest, the_leader_evicts_down_to_the_quota) {
   const std::string setting = redis::meta_rows_prefix(kShop.value()) +
                               static_cast<char>(redis::MetaRowKind::kSettings) +
                               std::string(redis::kPolicySetting);

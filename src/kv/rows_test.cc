@@ -10,7 +10,7 @@
 namespace quorate::kv {
 namespace {
 
-class KvRows : public ::testing::Test {
+class RedisRowsTest : public ::testing::Test {
  protected:
   void put(const std::string& key, std::string_view record = "") {
     rows.put(table.locate(key), record);
@@ -29,7 +29,7 @@ class KvRows : public ::testing::Test {
   RedisRows rows{table, log};
 };
 
-TEST_F(KvRows, a_small_collection_is_deleted_at_once_and_a_large_one_incrementally) {
+TEST_F(RedisRowsTest, a_small_collection_is_deleted_at_once_and_a_large_one_incrementally) {
   fill(1, 16);
   fill(2, 30);
   rows.drop({.id = 1});
@@ -43,7 +43,7 @@ TEST_F(KvRows, a_small_collection_is_deleted_at_once_and_a_large_one_incremental
   EXPECT_EQ(table.size(), 0u);
 }
 
-TEST_F(KvRows, only_the_last_pop_of_a_connection_stays_unacknowledged) {
+TEST_F(RedisRowsTest, only_the_last_pop_of_a_connection_stays_unacknowledged) {
   const std::string first = std::string(16, 'c') + "1";
   const std::string later = std::string(16, 'c') + "2";
   rows.add_unacked_pop(
@@ -60,7 +60,7 @@ TEST_F(KvRows, only_the_last_pop_of_a_connection_stays_unacknowledged) {
   EXPECT_EQ(rows.next_pop_expiry(), Stamp::never());
 }
 
-TEST_F(KvRows, a_subscriber_is_tracked_until_it_unsubscribes) {
+TEST_F(RedisRowsTest, a_subscriber_is_tracked_until_it_unsubscribes) {
   const std::string key = meta_row_key(redis::MetaRowKind::kSubscriptions, "cnews12345678");
   const uint64_t listener = redis::listener_of(key);
   log.begin_command(Stamp::from_micros(5));
@@ -71,7 +71,7 @@ TEST_F(KvRows, a_subscriber_is_tracked_until_it_unsubscribes) {
   EXPECT_EQ(table.size(), 0u);
 }
 
-TEST_F(KvRows, eviction_follows_the_stored_policy_setting) {
+TEST_F(RedisRowsTest, eviction_follows_the_stored_policy_setting) {
   const std::string key = meta_row_key(redis::MetaRowKind::kSettings, redis::kPolicySetting);
   const EvictionState& eviction = rows.eviction();
   put(key, "volatile-lru");

@@ -10,9 +10,9 @@
 namespace quorate::kv {
 namespace {
 
-using KvUndo = KvParts;
+using UndoLogTest = KvComponentTest;
 
-TEST_F(KvUndo, an_undo_restores_the_usage_expiry_and_index_entries_of_a_key) {
+TEST_F(UndoLogTest, an_undo_restores_the_usage_expiry_and_index_entries_of_a_key) {
   ASSERT_TRUE(*indexes.create({.keyspace = kShop, .index = "n", .path = "n"}, false));
   set("a", R"({"n":1})", second(200));
   const uint64_t digest = keys.digest();
@@ -29,7 +29,7 @@ TEST_F(KvUndo, an_undo_restores_the_usage_expiry_and_index_entries_of_a_key) {
   EXPECT_TRUE(undo.is_idle());
 }
 
-TEST_F(KvUndo, rolling_back_a_transaction_also_undoes_its_committed_nested_transactions) {
+TEST_F(UndoLogTest, rolling_back_a_transaction_also_undoes_its_committed_nested_transactions) {
   undo.begin();
   set("a", "1");
   undo.begin();
@@ -44,7 +44,7 @@ TEST_F(KvUndo, rolling_back_a_transaction_also_undoes_its_committed_nested_trans
   EXPECT_EQ(log.revision(), Revision());
 }
 
-TEST_F(KvUndo, a_long_undo_yields) {
+TEST_F(UndoLogTest, a_long_undo_yields) {
   struct Counted final : Yielder {
     bool maybe_yield() override { return ++count > 0; }
     int count = 0;

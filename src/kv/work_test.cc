@@ -17,7 +17,7 @@ namespace {
 constexpr Stamp kNow = Stamp::from_millis(1'000'000);
 constexpr size_t kMebibyte = 1024 * 1024;
 
-class KvWork : public ::testing::Test {
+class WorkLimitTest : public ::testing::Test {
  protected:
   // Applies the command in a new log entry.
   Answer apply(const Command& command) { return state_.apply(command, {kNow, ++index_}); }
@@ -49,7 +49,7 @@ class KvWork : public ::testing::Test {
   Index index_;
 };
 
-TEST_F(KvWork, a_transaction_that_copies_too_much_is_undone) {
+TEST_F(WorkLimitTest, a_transaction_that_copies_too_much_is_undone) {
   put("big", 8 * kMebibyte);
   Txn txn;
   txn.then.emplace_back(Put{.key = "first", .value = "1"});
@@ -65,7 +65,7 @@ TEST_F(KvWork, a_transaction_that_copies_too_much_is_undone) {
   EXPECT_EQ(request(txn), Code::kOk);
 }
 
-TEST_F(KvWork, a_transaction_is_undone_if_a_value_would_be_over_the_limit) {
+TEST_F(WorkLimitTest, a_transaction_is_undone_if_a_value_would_be_over_the_limit) {
   put("big", 8 * kMebibyte - 2);
   EXPECT_EQ(request(Txn{.then = {Append{.key = "big", .value = "a"},
                                  Append{.key = "big", .value = "bcd"}}}),
@@ -73,7 +73,7 @@ TEST_F(KvWork, a_transaction_is_undone_if_a_value_would_be_over_the_limit) {
   EXPECT_EQ(bytes_of("big"), 8 * kMebibyte - 2);
 }
 
-TEST_F(KvWork, a_touch_of_many_large_values_is_undone) {
+TEST_F(WorkLimitTest, a_touch_of_many_large_values_is_undone) {
   const std::vector<std::string_view> keys = {"0", "1", "2", "3", "4", "5", "6", "7", "8", "9"};
   for (const std::string_view key : keys) {
     put(key, 8 * kMebibyte);
@@ -83,7 +83,7 @@ TEST_F(KvWork, a_touch_of_many_large_values_is_undone) {
   EXPECT_EQ(state_.usage().expiring, 0u);
 }
 
-TEST_F(KvWork, a_batch_whose_values_cost_too_much_to_index_is_refused) {
+TEST_F(WorkLimitTest, a_batch_whose_values_cost_too_much_to_index_is_refused) {
   for (const std::string_view name : {"a", "b", "c"}) {
     (void)apply(CreateIndex{.index = name, .path = name});
   }
@@ -92,7 +92,7 @@ TEST_F(KvWork, a_batch_whose_values_cost_too_much_to_index_is_refused) {
   EXPECT_EQ(code_of(apply(PutMany{.items = {{"x", value}, {"y", "v"}}})), Code::kOk);
 }
 
-TEST_F(KvWork, a_transaction_that_repeatedly_copies_a_large_value_is_refused) {
+TEST_F(WorkLimitTest, a_transaction_that_repeatedly_copies_a_large_value_is_refused) {
   put("big", 8 * kMebibyte);
   Txn txn;
   for (int i = 0; i < 100; ++i) {
@@ -108,7 +108,7 @@ TEST_F(KvWork, a_transaction_that_repeatedly_copies_a_large_value_is_refused) {
   EXPECT_EQ(request(txn), Code::kOk) << "small ones may be";
 }
 
-TEST_F(KvWork, the_commands_of_one_log_entry_share_one_work_limit) {
+TEST_F(WorkLimitTest, the_commands_of_one_log_entry_share_one_work_limit) {
   put("big", 8 * kMebibyte - 100);
   ++index_;
   int done = 0;
@@ -121,7 +121,7 @@ TEST_F(KvWork, the_commands_of_one_log_entry_share_one_work_limit) {
   EXPECT_EQ(request(Append{.key = "a", .value = "x"}), Code::kOk) << "the next entry";
 }
 
-TEST_F(KvWork, a_put_is_rejected_once_the_puts_of_its_entry_have_written_too_much) {
+TEST_F(WorkLimitTest, a_put_is_rejected_once_the_puts_of_its_entry_have_written_too_much) {
   const std::string value(8 * kMebibyte, 'v');
   ++index_;
   int done = 0;
@@ -134,7 +134,7 @@ TEST_F(KvWork, a_put_is_rejected_once_the_puts_of_its_entry_have_written_too_muc
   EXPECT_EQ(code_of(apply(Put{.key = "a", .value = "x"})), Code::kOk) << "the next entry";
 }
 
-TEST_F(KvWork, restoring_a_snapshot_resets_the_work_limit_of_the_current_log_entry) {
+TEST_F(WorkLimitTest, restoring_a_snapshot_resets_the_work_limit_of_the_current_log_entry) {
   put("big", 8 * kMebibyte - 100);
   std::string image;
   std::unique_ptr<SnapshotSource> source = state_.freeze();
@@ -152,7 +152,7 @@ TEST_F(KvWork, restoring_a_snapshot_resets_the_work_limit_of_the_current_log_ent
 
 // A command's work limit depends on whether there are indexes. A replica that restarts between two
 // steps of a drop knows only what is in the table.
-TEST_F(KvWork, a_replica_that_restarts_during_a_drop_refuses_the_same_writes_as_its_peers) {
+TEST_F(WorkLimitTest, a_replica_that_restarts_during_a_drop_refuses_the_same_writes_as_its_peers) {
   const KeyspaceId dropped(7);
   (void)apply(CreateIndex{.keyspace = dropped, .index = "ages", .path = "age"});
   for (const std::string_view key : {"a", "b", "c"}) {
@@ -181,7 +181,7 @@ TEST_F(KvWork, a_replica_that_restarts_during_a_drop_refuses_the_same_writes_as_
   state_.check_invariants();
 }
 
-TEST_F(KvWork, no_command_makes_a_value_that_is_over_the_limit) {
+TEST_F(WorkLimitTest, no_command_makes_a_value_that_is_over_the_limit) {
   const std::string key(limits::kKeyBytesMax, 'k');
   const std::string value(limits::kValueBytesMax, 'v');
   put(key, limits::kValueBytesMax);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fixtures for testing parts of a node. OnePart has no node; OneLeader has one that leads kGroup.
+// Fixtures for testing parts of a node. ComponentTest has no node; OneLeader has one that leads
+// kGroup.
 #pragma once
 
 #include <memory>
@@ -17,7 +18,7 @@ inline std::string put_of(std::string_view key, kv::Expiration lifetime = {}) {
   return body;
 }
 
-class OnePart : public OneNode {
+class ComponentTest : public OneNode {
  protected:
   void pass(Duration span) {
     world_.run_until(world_.now() + span);

@@ -16,12 +16,12 @@ namespace quorate::node {
 namespace {
 
 // An empty replica on this node, and snapshots of a fixed state as node 2 would send them.
-class Receiver : public OneNode {
+class SnapshotReceiveTest : public OneNode {
  protected:
   // Enough sessions in group 1 to make its image a few hundred kilobytes long.
   static constexpr uint64_t kEntries = 5'000;
 
-  Receiver() : machine_(registry_, kGroup) {
+  SnapshotReceiveTest() : machine_(registry_, kGroup) {
     const std::string body = state::encode(state::ExpireSessions{});
     for (uint64_t i = 1; i <= kEntries; ++i) {
       state::BatchWriter batch;
@@ -69,7 +69,7 @@ class Receiver : public OneNode {
   state::GroupMachine machine_;
 };
 
-TEST_F(Receiver, a_snapshot_begun_by_one_leader_and_ended_by_the_next_is_sent_again) {
+TEST_F(SnapshotReceiveTest, a_snapshot_begun_by_one_leader_and_ended_by_the_next_is_sent_again) {
   replace(kGroup);
   const std::string one = image(machine_, 1'000);
   const std::string other = image(machine_, 30'000);
@@ -88,7 +88,8 @@ TEST_F(Receiver, a_snapshot_begun_by_one_leader_and_ended_by_the_next_is_sent_ag
   EXPECT_EQ(node_->group(kGroup)->machine().digest(), machine_.digest());
 }
 
-TEST_F(Receiver, listeners_are_notified_when_a_replica_is_removed_or_replaced_by_a_snapshot) {
+TEST_F(SnapshotReceiveTest,
+       listeners_are_notified_when_a_replica_is_removed_or_replaced_by_a_snapshot) {
   struct Counter final : state::AppliedListener {
     void on_applied(GroupId group) override { calls += group == kGroup ? 1 : 0; }
     size_t calls = 0;
@@ -107,7 +108,7 @@ TEST_F(Receiver, listeners_are_notified_when_a_replica_is_removed_or_replaced_by
   node_->remove_listener(counter);
 }
 
-TEST_F(Receiver, a_snapshot_transfer_resumes_after_a_restart) {
+TEST_F(SnapshotReceiveTest, a_snapshot_transfer_resumes_after_a_restart) {
   replace(kGroup);
   const std::string bytes = image(machine_, 1'000);
   constexpr size_t kBlock = 64 * 1024;
@@ -125,7 +126,7 @@ TEST_F(Receiver, a_snapshot_transfer_resumes_after_a_restart) {
 }
 
 // The replica's log comes from a leader whose entries were never committed.
-TEST_F(Receiver, a_crash_while_a_snapshot_replaces_the_log_leaves_none_of_the_log) {
+TEST_F(SnapshotReceiveTest, a_crash_while_a_snapshot_replaces_the_log_leaves_none_of_the_log) {
   options_.snapshot_step_bytes = 1'000;
   replace(kGroup);
   raft::Append append;
@@ -154,7 +155,7 @@ TEST_F(Receiver, a_crash_while_a_snapshot_replaces_the_log_leaves_none_of_the_lo
   EXPECT_EQ(node_->group(kGroup)->raft().last_index(), Index(kEntries));
 }
 
-TEST_F(Receiver, only_the_newest_received_snapshot_is_kept) {
+TEST_F(SnapshotReceiveTest, only_the_newest_received_snapshot_is_kept) {
   replace(kGroup);
   const std::string bytes = image(machine_, 1'000);
   for (uint64_t index = kEntries; index < kEntries + 3; ++index) {
@@ -165,7 +166,8 @@ TEST_F(Receiver, only_the_newest_received_snapshot_is_kept) {
   }
 }
 
-TEST_F(Receiver, a_snapshot_of_a_newer_release_halts_the_replica_until_that_release_runs) {
+TEST_F(SnapshotReceiveTest,
+       a_snapshot_of_a_newer_release_halts_the_replica_until_that_release_runs) {
   constexpr uint8_t kNewer = state::kFormatLevel + 1;
   use_release(kNewer);
   state::GroupMachine newer(registry_, kGroup);
@@ -199,7 +201,7 @@ TEST_F(Receiver, a_snapshot_of_a_newer_release_halts_the_replica_until_that_rele
 }
 
 // While only half of the users are loaded, a valid user could be rejected as unknown.
-TEST_F(Receiver, placement_never_exposes_partly_restored_cluster_metadata) {
+TEST_F(SnapshotReceiveTest, placement_never_exposes_partly_restored_cluster_metadata) {
   constexpr GroupId kMeta(0);
   options_.snapshot_step_bytes = 100;
   replace(kMeta);

@@ -23,7 +23,7 @@ using env::SyncMode;
 
 constexpr size_t kBlock = env::File::kBlockBytes;
 
-class PastCacheTest : public ::testing::TestWithParam<EngineKind> {
+class DirectIoTest : public ::testing::TestWithParam<EngineKind> {
  protected:
   void SetUp() override {
     std::string pattern = ::testing::TempDir() + "/quorate-past-XXXXXX";
@@ -76,7 +76,7 @@ class PastCacheTest : public ::testing::TestWithParam<EngineKind> {
   std::unique_ptr<env::File> file_;
 };
 
-TEST_P(PastCacheTest, direct_and_buffered_writes_can_be_mixed) {
+TEST_P(DirectIoTest, direct_and_buffered_writes_can_be_mixed) {
   constexpr size_t kSize = 64 * kBlock;
   Prng prng(testing::seed(11));
   std::string model(kSize, '.');
@@ -109,7 +109,7 @@ TEST_P(PastCacheTest, direct_and_buffered_writes_can_be_mixed) {
   }
 }
 
-TEST_P(PastCacheTest, a_read_sees_a_write_that_is_under_way) {
+TEST_P(DirectIoTest, a_read_sees_a_write_that_is_under_way) {
   prefill(4 * kBlock);
   const std::string bytes(2 * kBlock - 100, 'x');
   bool done = false;
@@ -126,7 +126,7 @@ TEST_P(PastCacheTest, a_read_sees_a_write_that_is_under_way) {
   EXPECT_EQ(content(), expected);
 }
 
-TEST_P(PastCacheTest, a_write_in_flight_completes_when_the_disk_is_closed) {
+TEST_P(DirectIoTest, a_write_in_flight_completes_when_the_disk_is_closed) {
   prefill(40 * kBlock);
   for (int round = 0; round < 20; ++round) {
     const std::string bytes(30 * kBlock - 7, static_cast<char>('a' + round));
@@ -142,7 +142,7 @@ TEST_P(PastCacheTest, a_write_in_flight_completes_when_the_disk_is_closed) {
 }
 
 // A write that syncs only its own data would not cover earlier unsynced writes.
-TEST_P(PastCacheTest, direct_io_is_not_used_while_buffered_writes_are_unsynced) {
+TEST_P(DirectIoTest, direct_io_is_not_used_while_buffered_writes_are_unsynced) {
   prefill(4 * kBlock);
   const std::string block(kBlock, 'b');
   write(0, block, SyncMode::kNone);
@@ -161,13 +161,13 @@ std::string direct_engine_name(const ::testing::TestParamInfo<EngineKind>& info)
   return names[static_cast<int>(info.param)];
 }
 
-INSTANTIATE_TEST_SUITE_P(Engines, PastCacheTest,
+INSTANTIATE_TEST_SUITE_P(Engines, DirectIoTest,
                          ::testing::Values(EngineKind::kPlain, EngineKind::kUring,
                                            EngineKind::kUringAll),
                          direct_engine_name);
 
 // Tests of system call results that a healthy disk never produces.
-class LaidTest : public ::testing::Test {
+class DirectIoErrorTest : public ::testing::Test {
  protected:
   void SetUp() override {
     char pattern[] = "/tmp/quorate-laid-XXXXXX";
@@ -195,7 +195,7 @@ class LaidTest : public ::testing::Test {
   std::string path_;
 };
 
-TEST_F(LaidTest, a_short_direct_write_is_repeated_through_the_page_cache) {
+TEST_F(DirectIoErrorTest, a_short_direct_write_is_repeated_through_the_page_cache) {
   for (const int result : {0, 512, -ENOMEM}) {
     ASSERT_TRUE(lay());
     ASSERT_EQ(::ftruncate(file_->descriptor, 0), 0);
@@ -204,20 +204,20 @@ TEST_F(LaidTest, a_short_direct_write_is_repeated_through_the_page_cache) {
   }
 }
 
-TEST_F(LaidTest, direct_io_is_disabled_once_the_device_refuses_it) {
+TEST_F(DirectIoErrorTest, direct_io_is_disabled_once_the_device_refuses_it) {
   ASSERT_TRUE(lay());
   EXPECT_TRUE(file_->finish_direct_write(-EINVAL).ok());
   EXPECT_EQ(content(), block_);
   EXPECT_FALSE(lay());
 }
 
-TEST_F(LaidTest, a_write_that_the_device_failed_is_not_retried) {
+TEST_F(DirectIoErrorTest, a_write_that_the_device_failed_is_not_retried) {
   ASSERT_TRUE(lay());
   EXPECT_FALSE(file_->finish_direct_write(-EIO).ok());
   EXPECT_EQ(content(), "");
 }
 
-TEST_F(LaidTest, a_read_during_a_direct_write_is_served_from_the_write_buffer) {
+TEST_F(DirectIoErrorTest, a_read_during_a_direct_write_is_served_from_the_write_buffer) {
   ASSERT_EQ(::pwrite(file_->descriptor, "on the disk", 11, 0), 11);
   File reader(file_, nullptr, {});
   std::string out(2 * kBlock, '\0');
@@ -230,7 +230,7 @@ TEST_F(LaidTest, a_read_during_a_direct_write_is_served_from_the_write_buffer) {
   EXPECT_EQ(reader.read(0, out).value(), 11u);
 }
 
-TEST_F(LaidTest, direct_writes_work_again_after_the_buffer_was_released) {
+TEST_F(DirectIoErrorTest, direct_writes_work_again_after_the_buffer_was_released) {
   ASSERT_TRUE(lay());
   EXPECT_TRUE(file_->finish_direct_write(static_cast<int>(kBlock)).ok());
   file_->past.release();

@@ -6,7 +6,7 @@
 namespace quorate::raft::testing {
 namespace {
 
-class disk_traps : public traps {
+class DiskPitfallTest : public PitfallTest {
  protected:
   // Nodes 1 and 2 commit entries. Then node 1's disk is restored from an older copy, and node 1
   // leads or follows node 3 while node 2 is down.
@@ -44,7 +44,7 @@ class disk_traps : public traps {
 // Two nodes have an entry. One of them is restored from an older disk copy and the third node
 // elects it, so the entry is lost. The follower that still has the entry finds out either from the
 // first append, or only after it has accepted an earlier one.
-TEST_F(disk_traps, a_follower_detects_that_its_leader_lacks_committed_entries) {
+TEST_F(DiskPitfallTest, a_follower_detects_that_its_leader_lacks_committed_entries) {
   constexpr size_t kOneEntry = 1;
   constexpr size_t kAllEntries = 1 << 20;
   for (const auto& [is_compacted, append_bytes_max] :
@@ -60,7 +60,7 @@ TEST_F(disk_traps, a_follower_detects_that_its_leader_lacks_committed_entries) {
   }
 }
 
-TEST_F(disk_traps, repeated_probes_do_not_make_a_follower_accept_a_leader_that_lost_data) {
+TEST_F(DiskPitfallTest, repeated_probes_do_not_make_a_follower_accept_a_leader_that_lost_data) {
   lose_history(false);
   cluster_->start(2);
   node(cluster_->leader()).on_link(NodeId(2), true, cluster_->now);
@@ -75,7 +75,7 @@ TEST_F(disk_traps, repeated_probes_do_not_make_a_follower_accept_a_leader_that_l
 }
 
 // The lost entries now have the newer term, so the replica that still has them is elected.
-TEST_F(disk_traps, two_replicas_do_not_discard_committed_entries_for_the_log_of_a_third) {
+TEST_F(DiskPitfallTest, two_replicas_do_not_discard_committed_entries_for_the_log_of_a_third) {
   build(3);
   const Disk copy = cluster_->at(1).durable;
   isolate(3);
@@ -116,7 +116,7 @@ TEST_F(disk_traps, two_replicas_do_not_discard_committed_entries_for_the_log_of_
 // A suspect replica may have lost the term in which it acknowledged entries to another leader. If
 // it counted before that is ruled out, it could form a quorum with the old leader and lose
 // committed entries.
-TEST_F(disk_traps, a_replica_that_lost_data_forms_no_quorum_with_a_paused_deposed_leader) {
+TEST_F(DiskPitfallTest, a_replica_that_lost_data_forms_no_quorum_with_a_paused_deposed_leader) {
   build(3);
   ASSERT_EQ(cluster_->leader(), 1u);
   const Disk before = cluster_->at(3).durable;
@@ -157,7 +157,7 @@ TEST_F(disk_traps, a_replica_that_lost_data_forms_no_quorum_with_a_paused_depose
 
 // Otherwise a membership change could make the replica a voter that is suspect again after a power
 // failure. The group might need its vote to elect the leader that would bring it up to date.
-TEST_F(disk_traps, a_recovered_replica_is_not_trusted_until_its_recovery_is_persisted) {
+TEST_F(DiskPitfallTest, a_recovered_replica_is_not_trusted_until_its_recovery_is_persisted) {
   build(3);
   const auto doubted = [&] {
     const std::vector<PeerView> peers = node(1).peers();
@@ -177,7 +177,7 @@ TEST_F(disk_traps, a_recovered_replica_is_not_trusted_until_its_recovery_is_pers
 }
 
 // Replica 2 has lost entry 2, and the only live peer has that entry only in its snapshot.
-TEST_F(disk_traps, a_replica_whose_last_entry_is_lost_neither_votes_nor_campaigns) {
+TEST_F(DiskPitfallTest, a_replica_whose_last_entry_is_lost_neither_votes_nor_campaigns) {
   propose(1, "a");
   run(60);
   leave_with_a_hole(2);
@@ -188,7 +188,7 @@ TEST_F(disk_traps, a_replica_whose_last_entry_is_lost_neither_votes_nor_campaign
   EXPECT_EQ(node(2).role(), Role::kFollower);
 }
 
-TEST_F(disk_traps, a_replica_with_a_damaged_entry_can_vote_but_does_not_campaign) {
+TEST_F(DiskPitfallTest, a_replica_with_a_damaged_entry_can_vote_but_does_not_campaign) {
   propose(1, "a");
   propose(1, "b");
   run(60);
@@ -200,7 +200,7 @@ TEST_F(disk_traps, a_replica_with_a_damaged_entry_can_vote_but_does_not_campaign
   EXPECT_EQ(node(3).role(), Role::kLeader);
 }
 
-TEST_F(disk_traps, a_replica_with_a_damaged_entry_does_not_vote_for_a_shorter_log) {
+TEST_F(DiskPitfallTest, a_replica_with_a_damaged_entry_does_not_vote_for_a_shorter_log) {
   propose(1, "a");
   run(60);
   isolate(3);
@@ -215,7 +215,7 @@ TEST_F(disk_traps, a_replica_with_a_damaged_entry_does_not_vote_for_a_shorter_lo
 
 // The owner limits log reads by bytes, so one read can return very many tiny entries. A receiver
 // silently drops a message with too many entries, and the leader would resend it forever.
-TEST_F(disk_traps, reading_many_tiny_entries_does_not_produce_an_oversized_message) {
+TEST_F(DiskPitfallTest, reading_many_tiny_entries_does_not_produce_an_oversized_message) {
   const uint64_t kept = limits::kAppendEntriesMax + 1'000;
   build(3, 4 << 20);
   cluster_->crash(3);

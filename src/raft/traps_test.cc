@@ -7,7 +7,7 @@
 namespace quorate::raft::testing {
 namespace {
 
-TEST_F(traps, a_leader_keeps_little_more_in_memory_than_the_entries_a_follower_lacks) {
+TEST_F(PitfallTest, a_leader_keeps_little_more_in_memory_than_the_entries_a_follower_lacks) {
   const std::string word(1'000, 'w');
   const size_t max = Options().cached_bytes_max;
   for (size_t bytes = 0; bytes < max; bytes += word.size()) {
@@ -37,7 +37,7 @@ TEST_F(traps, a_leader_keeps_little_more_in_memory_than_the_entries_a_follower_l
 
 // A node that lost its disk is sent snapshots and the entries after them. Heartbeats overtake that
 // bulk data, so a heartbeat response does not prove that the entries were lost.
-TEST_F(traps, entries_that_wait_on_a_slow_link_are_not_sent_again_with_each_heartbeat) {
+TEST_F(PitfallTest, entries_that_wait_on_a_slow_link_are_not_sent_again_with_each_heartbeat) {
   fall_behind(2);
   std::vector<Message> queue = hold_appends(2, 10);
   EXPECT_EQ(
@@ -50,14 +50,14 @@ TEST_F(traps, entries_that_wait_on_a_slow_link_are_not_sent_again_with_each_hear
   EXPECT_EQ(node(2).last_index(), node(1).last_index());
 }
 
-TEST_F(traps, a_follower_whose_entries_were_lost_on_the_way_gets_them_again) {
+TEST_F(PitfallTest, a_follower_whose_entries_were_lost_on_the_way_gets_them_again) {
   fall_behind(2);
   cluster_->network.clear();
   run(200);
   EXPECT_EQ(node(2).last_index(), node(1).last_index());
 }
 
-class withholding : public traps {
+class WithholdingTest : public PitfallTest {
  protected:
   // Node 1 leads again afterwards, but has not heard from its followers in the new term.
   void restart_leader(Index withheld) {
@@ -74,7 +74,7 @@ class withholding : public traps {
   }
 };
 
-TEST_F(withholding, a_follower_that_lacks_a_skipped_entry_catches_up_from_a_later_snapshot) {
+TEST_F(WithholdingTest, a_follower_that_lacks_a_skipped_entry_catches_up_from_a_later_snapshot) {
   isolate(3);
   propose(1, "early");
   run(60);
@@ -93,7 +93,7 @@ TEST_F(withholding, a_follower_that_lacks_a_skipped_entry_catches_up_from_a_late
   EXPECT_EQ(node(3).commit(), node(1).commit());
 }
 
-TEST_F(withholding, a_follower_that_already_has_a_skipped_entry_replicates_after_a_reconnect) {
+TEST_F(WithholdingTest, a_follower_that_already_has_a_skipped_entry_replicates_after_a_reconnect) {
   isolate(3);
   propose(1, "skipped");
   run(60);
@@ -106,7 +106,7 @@ TEST_F(withholding, a_follower_that_already_has_a_skipped_entry_replicates_after
   EXPECT_GT(node(1).commit(), withheld);
 }
 
-TEST_F(traps, a_retried_read_index_request_never_returns_a_stale_index) {
+TEST_F(PitfallTest, a_retried_read_index_request_never_returns_a_stale_index) {
   std::vector<ReadIndexResult> answers;
   cluster_->on_read = [&](uint32_t, const ReadIndexResult& read) { answers.push_back(read); };
   propose(1, "newer");
@@ -127,7 +127,7 @@ TEST_F(traps, a_retried_read_index_request_never_returns_a_stale_index) {
   EXPECT_EQ(answers.front().index, committed);
 }
 
-TEST_F(traps, a_vote_is_not_given_before_it_is_durable) {
+TEST_F(PitfallTest, a_vote_is_not_given_before_it_is_durable) {
   cluster_->crash(1);
   pause(310);
   cluster_->auto_persist = false;
@@ -142,7 +142,7 @@ TEST_F(traps, a_vote_is_not_given_before_it_is_durable) {
   EXPECT_TRUE(on_the_way<VoteAnswer>());
 }
 
-TEST_F(traps, a_partly_replicated_batch_commits_only_up_to_its_last_acknowledged_entry) {
+TEST_F(PitfallTest, a_partly_replicated_batch_commits_only_up_to_its_last_acknowledged_entry) {
   build(3, 100);
   isolate(3);
   for (const char* word : {"a", "b", "c"}) {
@@ -156,7 +156,7 @@ TEST_F(traps, a_partly_replicated_batch_commits_only_up_to_its_last_acknowledged
   EXPECT_EQ(node(1).last_index(), Index(4));
 }
 
-TEST_F(traps, config_changes_by_an_old_and_a_new_leader_create_no_disjoint_majorities) {
+TEST_F(PitfallTest, config_changes_by_an_old_and_a_new_leader_create_no_disjoint_majorities) {
   build(4);
   isolate(1);
   ConfigChange change;
@@ -177,7 +177,7 @@ TEST_F(traps, config_changes_by_an_old_and_a_new_leader_create_no_disjoint_major
   EXPECT_EQ(node(1).commit(), Index(1)) << "its change went nowhere";
 }
 
-TEST_F(traps, a_new_leader_changes_no_configuration_before_it_commits_in_its_own_term) {
+TEST_F(PitfallTest, a_new_leader_changes_no_configuration_before_it_commits_in_its_own_term) {
   cluster_->crash(1);
   pause(310);
   campaign(2);
@@ -192,7 +192,7 @@ TEST_F(traps, a_new_leader_changes_no_configuration_before_it_commits_in_its_own
             Code::kUnavailable);
 }
 
-TEST_F(traps, a_lease_does_not_outlive_the_pause_of_its_leader) {
+TEST_F(PitfallTest, a_lease_does_not_outlive_the_pause_of_its_leader) {
   ASSERT_TRUE(node(1).lease_read(cluster_->now).has_value());
   isolate(1);
   cluster_->now = cluster_->now + Duration::millis(200);  // node 1 does not even tick
@@ -204,7 +204,7 @@ TEST_F(traps, a_lease_does_not_outlive_the_pause_of_its_leader) {
 }
 
 // Timeouts differ like this during a rolling change from one timing preset to another.
-TEST_F(traps, a_lease_does_not_outlast_the_shorter_election_timeouts_of_followers) {
+TEST_F(PitfallTest, a_lease_does_not_outlast_the_shorter_election_timeouts_of_followers) {
   Options& options = cluster_->at(1).options;
   options.election_timeout_min = Duration::millis(300);
   options.election_timeout_max = Duration::millis(600);
@@ -223,13 +223,13 @@ TEST_F(traps, a_lease_does_not_outlast_the_shorter_election_timeouts_of_follower
   EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
 }
 
-TEST_F(traps, a_lease_ends_when_leadership_is_handed_over) {
+TEST_F(PitfallTest, a_lease_ends_when_leadership_is_handed_over) {
   ASSERT_TRUE(node(1).lease_read(cluster_->now).has_value());
   ASSERT_TRUE(node(1).transfer_leadership(NodeId(2), cluster_->now).ok());
   EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
 }
 
-TEST_F(traps, a_replica_that_extended_a_lease_still_withholds_its_vote_after_a_restart) {
+TEST_F(PitfallTest, a_replica_that_extended_a_lease_still_withholds_its_vote_after_a_restart) {
   cluster_->cuts = {{1, 3}, {3, 1}};
   run(160);
   cluster_->crash(2);
@@ -241,7 +241,7 @@ TEST_F(traps, a_replica_that_extended_a_lease_still_withholds_its_vote_after_a_r
   EXPECT_NE(node(3).role(), Role::kLeader);
 }
 
-TEST_F(traps, a_follower_applies_no_entries_while_it_installs_a_snapshot) {
+TEST_F(PitfallTest, a_follower_applies_no_entries_while_it_installs_a_snapshot) {
   isolate(3);
   for (const char* word : {"a", "b"}) {
     propose(1, word);
@@ -271,7 +271,7 @@ TEST_F(traps, a_follower_applies_no_entries_while_it_installs_a_snapshot) {
   EXPECT_EQ(cluster_->at(3).machine.words, cluster_->at(2).machine.words);
 }
 
-TEST_F(traps, an_entry_of_an_older_term_is_not_committed_by_counting) {
+TEST_F(PitfallTest, an_entry_of_an_older_term_is_not_committed_by_counting) {
   build(5, 100);
   propose(1, "two");
   deliver(1, 2);
@@ -304,7 +304,7 @@ TEST_F(traps, an_entry_of_an_older_term_is_not_committed_by_counting) {
   EXPECT_EQ(node(2).commit(), Index(3));
 }
 
-TEST_F(traps, an_acknowledgement_of_a_replaced_entry_does_not_count_for_the_new_entry) {
+TEST_F(PitfallTest, an_acknowledgement_of_a_replaced_entry_does_not_count_for_the_new_entry) {
   isolate(1);
   cluster_->slow.insert(1);
   propose(1, "old");
@@ -325,7 +325,7 @@ TEST_F(traps, an_acknowledgement_of_a_replaced_entry_does_not_count_for_the_new_
 }
 
 // No leader sends such a message, but it must not crash the process.
-TEST_F(traps, a_snapshot_with_term_zero_is_ignored) {
+TEST_F(PitfallTest, a_snapshot_with_term_zero_is_ignored) {
   isolate(3);
   SnapshotPiece piece;
   piece.snapshot = {Index(100), Term(), node(3).config()};
@@ -339,7 +339,7 @@ TEST_F(traps, a_snapshot_with_term_zero_is_ignored) {
 
 // Each message takes longer than the election timeout, so each election aborts the previous one
 // unless the replicas back off.
-TEST_F(traps, a_leader_is_elected_even_if_voting_takes_longer_than_the_election_timeout) {
+TEST_F(PitfallTest, a_leader_is_elected_even_if_voting_takes_longer_than_the_election_timeout) {
   constexpr Duration kStep = Duration::millis(10);
   constexpr size_t kStepsOnTheWay = 35;
   cluster_->crash(1);
@@ -376,7 +376,7 @@ TEST_F(traps, a_leader_is_elected_even_if_voting_takes_longer_than_the_election_
 // Sending a chunk to node 3 takes longer than the election timeout. Heartbeats queue behind the
 // chunk, and the follower responds to them while it is still storing it. If the leader resent the
 // chunk on each such response, most of its traffic would be duplicates.
-TEST_F(traps, a_slow_link_carries_the_chunks_of_a_snapshot_about_once) {
+TEST_F(PitfallTest, a_slow_link_carries_the_chunks_of_a_snapshot_about_once) {
   build(3, 1 << 20, 10);
   isolate(3);
   for (int i = 0; i < 20; ++i) {
@@ -421,7 +421,7 @@ TEST_F(traps, a_slow_link_carries_the_chunks_of_a_snapshot_about_once) {
 }
 
 // This happens during a rolling change to a longer lease.
-TEST_F(traps, a_lease_lasts_no_longer_than_the_other_voters_withhold_their_votes) {
+TEST_F(PitfallTest, a_lease_lasts_no_longer_than_the_other_voters_withhold_their_votes) {
   build(3);
   run(200);
   const auto has_lease = [this] {

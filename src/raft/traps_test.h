@@ -16,7 +16,7 @@
 
 namespace quorate::raft::testing {
 
-class traps : public ::testing::Test {
+class PitfallTest : public ::testing::Test {
  protected:
   void SetUp() override {
     choose_mutant();

@@ -12,7 +12,7 @@ namespace quorate::rpc {
 namespace {
 
 // Two nodes whose clocks are an hour apart.
-class distances : public ::testing::Test {
+class RoundTripTimesTest : public ::testing::Test {
  protected:
   void exchange(int64_t round_trip_millis, int times = 1) {
     const Duration way = Duration::micros(round_trip_millis * 500);
@@ -36,7 +36,7 @@ class distances : public ::testing::Test {
   int changes = 0;
 };
 
-TEST_F(distances, the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo) {
+TEST_F(RoundTripTimesTest, the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo) {
   EXPECT_FALSE(near.measured(NodeId(2)).has_value());
   exchange(150);
   EXPECT_EQ(near.measured(NodeId(2)), Duration::millis(150));
@@ -45,7 +45,7 @@ TEST_F(distances, the_round_trip_time_excludes_the_time_that_the_peer_held_the_e
   EXPECT_EQ(changes, 1) << "jitter changes no time-out";
 }
 
-TEST_F(distances, a_longer_route_raises_the_round_trip_estimate_but_a_pause_does_not) {
+TEST_F(RoundTripTimesTest, a_longer_route_raises_the_round_trip_estimate_but_a_pause_does_not) {
   exchange(1, 10);
   exchange(2'000);
   exchange(1, 10);

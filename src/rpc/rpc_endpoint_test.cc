@@ -84,9 +84,9 @@ struct Side {
   RpcEndpoint calls;
 };
 
-class CallsTest : public ::testing::Test {
+class RpcEndpointTest : public ::testing::Test {
  protected:
-  CallsTest() : timer_(clock_), caller_(clock_, timer_), server_(clock_, timer_) {
+  RpcEndpointTest() : timer_(clock_), caller_(clock_, timer_), server_(clock_, timer_) {
     server_.calls.set_handler(
         [this](NodeId from, std::string_view request, RpcEndpoint::ResponseHandle answer) {
           EXPECT_EQ(from, NodeId(1));
@@ -132,7 +132,7 @@ class CallsTest : public ::testing::Test {
 
 using Strings = std::vector<std::string>;
 
-TEST_F(CallsTest, responses_are_matched_to_their_calls_in_any_order) {
+TEST_F(RpcEndpointTest, responses_are_matched_to_their_calls_in_any_order) {
   call("a");
   call("b");
   call("c");
@@ -147,7 +147,7 @@ TEST_F(CallsTest, responses_are_matched_to_their_calls_in_any_order) {
   EXPECT_EQ(timer_.timers(), 0u);
 }
 
-TEST_F(CallsTest, a_call_to_a_disconnected_peer_fails_as_unavailable) {
+TEST_F(RpcEndpointTest, a_call_to_a_disconnected_peer_fails_as_unavailable) {
   caller_.net.up_ = false;
   call("a");
   caller_.outbox.flush();
@@ -157,7 +157,7 @@ TEST_F(CallsTest, a_call_to_a_disconnected_peer_fails_as_unavailable) {
   EXPECT_EQ(timer_.timers(), 0u);
 }
 
-TEST_F(CallsTest, a_large_call_to_a_disconnected_peer_fails_as_unavailable) {
+TEST_F(RpcEndpointTest, a_large_call_to_a_disconnected_peer_fails_as_unavailable) {
   caller_.net.up_ = false;
   call("small");
   call(std::string(limits::kFrameBytesTarget, 'x'));
@@ -166,7 +166,7 @@ TEST_F(CallsTest, a_large_call_to_a_disconnected_peer_fails_as_unavailable) {
   EXPECT_EQ(results_, (Strings{"unavailable", "unavailable"}));
 }
 
-TEST_F(CallsTest, a_dropped_frame_ends_only_the_calls_that_travelled_in_it) {
+TEST_F(RpcEndpointTest, a_dropped_frame_ends_only_the_calls_that_travelled_in_it) {
   call("sent");
   caller_.outbox.flush();
   caller_.net.up_ = false;
@@ -177,7 +177,7 @@ TEST_F(CallsTest, a_dropped_frame_ends_only_the_calls_that_travelled_in_it) {
   EXPECT_EQ(caller_.calls.pending(), 1u);
 }
 
-TEST_F(CallsTest, a_call_whose_link_breaks_after_it_was_sent_may_have_been_served) {
+TEST_F(RpcEndpointTest, a_call_whose_link_breaks_after_it_was_sent_may_have_been_served) {
   call("sent");
   caller_.outbox.flush();
   call("not sent");
@@ -189,7 +189,7 @@ TEST_F(CallsTest, a_call_whose_link_breaks_after_it_was_sent_may_have_been_serve
   EXPECT_EQ(results_, (Strings{"unknown_outcome", "unavailable"}));
 }
 
-TEST_F(CallsTest, a_broken_link_to_another_node_does_not_fail_a_call) {
+TEST_F(RpcEndpointTest, a_broken_link_to_another_node_does_not_fail_a_call) {
   call("a");
   caller_.outbox.flush();
   caller_.calls.on_link_down(NodeId(1));
@@ -197,7 +197,7 @@ TEST_F(CallsTest, a_broken_link_to_another_node_does_not_fail_a_call) {
   EXPECT_TRUE(results_.empty());
 }
 
-TEST_F(CallsTest, a_call_times_out_as_unknown_outcome_and_its_late_response_is_ignored) {
+TEST_F(RpcEndpointTest, a_call_times_out_as_unknown_outcome_and_its_late_response_is_ignored) {
   call("a", Duration::millis(10));
   deliver_requests();
   timer_.advance(Duration::millis(9));
@@ -210,7 +210,7 @@ TEST_F(CallsTest, a_call_times_out_as_unknown_outcome_and_its_late_response_is_i
   EXPECT_EQ(caller_.calls.counters().orphans, 1u);
 }
 
-TEST_F(CallsTest, a_request_that_its_server_drops_ends_as_unknown) {
+TEST_F(RpcEndpointTest, a_request_that_its_server_drops_ends_as_unknown) {
   call("a");
   deliver_requests();
   answers_.clear();
@@ -218,7 +218,7 @@ TEST_F(CallsTest, a_request_that_its_server_drops_ends_as_unknown) {
   EXPECT_EQ(results_, (Strings{"unknown_outcome"}));
 }
 
-TEST_F(CallsTest, a_response_from_the_wrong_node_is_ignored) {
+TEST_F(RpcEndpointTest, a_response_from_the_wrong_node_is_ignored) {
   call("a");
   deliver_requests();
   answers_[0]("A");
@@ -227,7 +227,7 @@ TEST_F(CallsTest, a_response_from_the_wrong_node_is_ignored) {
   EXPECT_EQ(caller_.calls.counters().orphans, 1u);
 }
 
-TEST_F(CallsTest, a_restarted_process_ignores_responses_to_its_predecessor) {
+TEST_F(RpcEndpointTest, a_restarted_process_ignores_responses_to_its_predecessor) {
   call("a");
   deliver_requests();
   clock_.now_ = clock_.now_ + Duration::micros(1);
@@ -239,7 +239,7 @@ TEST_F(CallsTest, a_restarted_process_ignores_responses_to_its_predecessor) {
   EXPECT_EQ(later.calls.counters().orphans, 1u);
 }
 
-TEST_F(CallsTest, too_many_open_calls_are_refused) {
+TEST_F(RpcEndpointTest, too_many_open_calls_are_refused) {
   for (size_t i = 0; i < limits::kCallsMax; ++i) {
     call("");
   }
@@ -254,7 +254,7 @@ TEST_F(CallsTest, too_many_open_calls_are_refused) {
   EXPECT_EQ(results_.back(), "resource_exhausted");
 }
 
-TEST_F(CallsTest, a_request_larger_than_a_frame_is_refused_at_once) {
+TEST_F(RpcEndpointTest, a_request_larger_than_a_frame_is_refused_at_once) {
   call(std::string(limits::kFrameBytesMax, 'x'));
   EXPECT_EQ(caller_.calls.pending(), 0u);
   timer_.run_deferred();
@@ -266,7 +266,7 @@ TEST_F(CallsTest, a_request_larger_than_a_frame_is_refused_at_once) {
   EXPECT_EQ(results_, (Strings{"too_large", "too_large"}));
 }
 
-TEST_F(CallsTest, a_response_handle_may_outlive_the_rpc_layer) {
+TEST_F(RpcEndpointTest, a_response_handle_may_outlive_the_rpc_layer) {
   RpcEndpoint::ResponseHandle kept;
   {
     Side side(clock_, timer_);
@@ -279,7 +279,7 @@ TEST_F(CallsTest, a_response_handle_may_outlive_the_rpc_layer) {
   kept("nobody is there");
 }
 
-TEST_F(CallsTest, a_callback_may_call_again) {
+TEST_F(RpcEndpointTest, a_callback_may_call_again) {
   int rounds = 0;
   std::function<void()> again = [&] {
     caller_.calls.call(NodeId(2), "x", Duration::millis(10), [&](const Status&, std::string_view) {
@@ -300,7 +300,7 @@ TEST_F(CallsTest, a_callback_may_call_again) {
   EXPECT_EQ(rounds, 3);
 }
 
-TEST_F(CallsTest, a_request_that_the_network_doubles_is_served_once) {
+TEST_F(RpcEndpointTest, a_request_that_the_network_doubles_is_served_once) {
   std::string item;
   Writer writer(item);
   writer.u64(77);
@@ -339,7 +339,7 @@ std::string request_of(uint64_t id) {
 }
 
 // A process may start its call ids anywhere, even slightly below those of its predecessor.
-TEST_F(CallsTest, a_restarted_peer_is_served_whatever_its_first_call_id_is) {
+TEST_F(RpcEndpointTest, a_restarted_peer_is_served_whatever_its_first_call_id_is) {
   const uint64_t before = uint64_t{1} << 60;
   uint64_t served = 0;
   for (const uint64_t behind : {uint64_t{1} << 17, uint64_t{1} << 40, uint64_t{1} << 59}) {
@@ -355,7 +355,7 @@ TEST_F(CallsTest, a_restarted_peer_is_served_whatever_its_first_call_id_is) {
   }
 }
 
-TEST_F(CallsTest, a_request_from_before_a_reconnect_is_not_served_twice) {
+TEST_F(RpcEndpointTest, a_request_from_before_a_reconnect_is_not_served_twice) {
   server_.calls.on_request(NodeId(1), request_of(77));
   server_.calls.on_link_down(NodeId(1));
   server_.calls.on_link_up(NodeId(1));
@@ -363,7 +363,7 @@ TEST_F(CallsTest, a_request_from_before_a_reconnect_is_not_served_twice) {
   EXPECT_EQ(requests_.size(), 1u);
 }
 
-TEST_F(CallsTest, the_number_of_remembered_callers_is_bounded) {
+TEST_F(RpcEndpointTest, the_number_of_remembered_callers_is_bounded) {
   server_.calls.set_handler([](NodeId, std::string_view, const RpcEndpoint::ResponseHandle&) {});
   for (uint32_t node = 1; node <= 3 * limits::kPeersMax; ++node) {
     server_.calls.on_request(NodeId(node), request_of(1));
@@ -371,7 +371,7 @@ TEST_F(CallsTest, the_number_of_remembered_callers_is_bounded) {
   }
 }
 
-TEST_F(CallsTest, malformed_items_are_counted_and_ignored) {
+TEST_F(RpcEndpointTest, malformed_items_are_counted_and_ignored) {
   for (const char* bytes : {"", "1234567"}) {
     server_.calls.on_request(NodeId(1), bytes);
     caller_.calls.on_answer(NodeId(2), bytes);

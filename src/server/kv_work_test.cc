@@ -105,9 +105,9 @@ class SlowNode final : public state::Proposer, private node::LargeRequestPacer::
   node::LargeRequestPacer pacer_{context_, *this};
 };
 
-class Paced : public ::testing::Test {
+class KvPacingTest : public ::testing::Test {
  protected:
-  Paced() { keys_.define({}, {GroupId(1)}); }
+  KvPacingTest() { keys_.define({}, {GroupId(1)}); }
 
   template <class Single>
   void write(const Single& command) {
@@ -123,7 +123,7 @@ class Paced : public ::testing::Test {
   int done_ = 0;
 };
 
-TEST_F(Paced, small_commands_that_copy_a_large_value_are_proposed_one_at_a_time) {
+TEST_F(KvPacingTest, small_commands_that_copy_a_large_value_are_proposed_one_at_a_time) {
   write(kv::Put{.key = "big", .value = std::string(limits::kValueBytesMax - 10, 'x')});
   node_.answer();
   time_.advance(Duration::seconds(1));
@@ -143,7 +143,7 @@ TEST_F(Paced, small_commands_that_copy_a_large_value_are_proposed_one_at_a_time)
   EXPECT_TRUE(state->get({}, "big", {}).value.ends_with("x12"));
 }
 
-TEST_F(Paced, redis_commands_that_copy_a_large_value_are_throttled) {
+TEST_F(KvPacingTest, redis_commands_that_copy_a_large_value_are_throttled) {
   write(kv::Put{.key = "big", .value = std::string(limits::kValueBytesMax - 10, 'x')});
   node_.answer();
   node_.is_occupied = true;
@@ -186,7 +186,7 @@ TEST_F(Paced, redis_commands_that_copy_a_large_value_are_throttled) {
   EXPECT_TRUE(waits(many)) << "looking up that many keys would block the event loop";
 }
 
-TEST_F(Paced, scans_of_large_values_wait_for_each_other) {
+TEST_F(KvPacingTest, scans_of_large_values_wait_for_each_other) {
   write(kv::Put{.key = "big", .value = std::string(limits::kValueBytesMax - 10, 'x')});
   write(kv::Put{.key = "small", .value = "x"});
   node_.answer();
@@ -211,7 +211,7 @@ TEST_F(Paced, scans_of_large_values_wait_for_each_other) {
   EXPECT_EQ(done_, 5);
 }
 
-TEST_F(Paced, a_later_write_to_the_same_key_does_not_overtake_a_paced_command) {
+TEST_F(KvPacingTest, a_later_write_to_the_same_key_does_not_overtake_a_paced_command) {
   write(kv::Put{.key = "a", .value = std::string(limits::kValueBytesMax, 'x')});
   write(kv::Put{.key = "b", .value = std::string(limits::kValueBytesMax, 'x')});
   write(kv::Put{.key = "b", .value = "last"});
@@ -225,7 +225,7 @@ TEST_F(Paced, a_later_write_to_the_same_key_does_not_overtake_a_paced_command) {
   EXPECT_EQ(state::typed<kv::State>(node_.machine.get())->get({}, "b", {}).value, "last");
 }
 
-TEST_F(Paced, a_command_that_could_not_end_in_time_is_refused_before_it_is_sent) {
+TEST_F(KvPacingTest, a_command_that_could_not_end_in_time_is_refused_before_it_is_sent) {
   const std::string value(limits::kValueBytesMax / 2, 'x');
   std::vector<Code> refusals;
   for (int number = 0; number < 16; ++number) {

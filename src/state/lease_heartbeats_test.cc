@@ -10,9 +10,9 @@ namespace {
 
 constexpr ServiceId kLock = ServiceId::kLock;
 
-class LeasesTest : public ::testing::Test {
+class LeaseHeartbeatsTest : public ::testing::Test {
  protected:
-  LeasesTest() { leases.begin(now); }
+  LeaseHeartbeatsTest() { leases.begin(now); }
   void pass(Duration time) { now = now + time; }
   void record_heartbeat(const std::string& subject) {
     leases.record_heartbeat(kLock, subject, now,
@@ -27,7 +27,7 @@ class LeasesTest : public ::testing::Test {
   bool there = true;
 };
 
-TEST_F(LeasesTest, the_idle_time_of_an_owner_counts_from_its_last_heartbeat) {
+TEST_F(LeaseHeartbeatsTest, the_idle_time_of_an_owner_counts_from_its_last_heartbeat) {
   pass(Duration::seconds(7));
   record_heartbeat("a");
   pass(Duration::seconds(2));
@@ -36,7 +36,7 @@ TEST_F(LeasesTest, the_idle_time_of_an_owner_counts_from_its_last_heartbeat) {
   EXPECT_EQ(leases.silence_of(ServiceId::kQueue, "a", now).millis(), 9'000);
 }
 
-TEST_F(LeasesTest, a_new_leader_counts_idle_time_from_the_start_of_its_leadership) {
+TEST_F(LeaseHeartbeatsTest, a_new_leader_counts_idle_time_from_the_start_of_its_leadership) {
   record_heartbeat("a");
   pass(Duration::seconds(9));
   leases.end();
@@ -47,7 +47,7 @@ TEST_F(LeasesTest, a_new_leader_counts_idle_time_from_the_start_of_its_leadershi
   EXPECT_EQ(silence("a"), 1'000);
 }
 
-TEST_F(LeasesTest, idle_time_is_reset_after_the_leader_was_paused) {
+TEST_F(LeaseHeartbeatsTest, idle_time_is_reset_after_the_leader_was_paused) {
   record_heartbeat("a");
   for (int i = 0; i < 10; ++i) {
     pass(Duration::millis(900));
@@ -62,7 +62,7 @@ TEST_F(LeasesTest, idle_time_is_reset_after_the_leader_was_paused) {
   EXPECT_EQ(silence("a"), 500);
 }
 
-TEST_F(LeasesTest, owners_that_are_gone_use_no_memory) {
+TEST_F(LeaseHeartbeatsTest, owners_that_are_gone_use_no_memory) {
   there = false;
   for (int number = 0; number < 100'000; ++number) {
     record_heartbeat("owner-" + std::to_string(number));

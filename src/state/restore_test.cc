@@ -9,11 +9,11 @@
 namespace quorate::state {
 namespace {
 
-class Restoring : public ::testing::Test {
+class GroupRestoreTest : public ::testing::Test {
  protected:
   using Kind = RestoreStep::Kind;
 
-  Restoring() {
+  GroupRestoreTest() {
     for (const char* const word : {"a", "b", "c"}) {
       source_.word(word);
     }
@@ -35,7 +35,7 @@ class Restoring : public ::testing::Test {
   std::string image_;
 };
 
-TEST_F(Restoring, the_old_state_serves_until_the_commit_and_every_step_may_be_repeated) {
+TEST_F(GroupRestoreTest, the_old_state_serves_until_the_commit_and_every_step_may_be_repeated) {
   for (int round = 0; round < 2; ++round) {
     EXPECT_EQ(step({Kind::kBegin, 7}), "");
     EXPECT_EQ(load(0, 10), "");
@@ -54,7 +54,7 @@ TEST_F(Restoring, the_old_state_serves_until_the_commit_and_every_step_may_be_re
   }
 }
 
-TEST_F(Restoring, the_minimum_fencing_token_set_by_a_restore_survives_a_snapshot) {
+TEST_F(GroupRestoreTest, the_minimum_fencing_token_set_by_a_restore_survives_a_snapshot) {
   step({Kind::kBegin, 7});
   load(0, SIZE_MAX);
   step({Kind::kCommit, 7});
@@ -67,7 +67,7 @@ TEST_F(Restoring, the_minimum_fencing_token_set_by_a_restore_survives_a_snapshot
   EXPECT_EQ(context.index.value(), context.token_floor + 1);
 }
 
-TEST_F(Restoring, restoring_only_users_keeps_the_data_and_raises_the_minimum_fencing_token) {
+TEST_F(GroupRestoreTest, restoring_only_users_keeps_the_data_and_raises_the_minimum_fencing_token) {
   target_.word("old");
   step({.kind = Kind::kBegin, .id = 7, .only_users = true});
   load(0, SIZE_MAX);
@@ -76,7 +76,7 @@ TEST_F(Restoring, restoring_only_users_keeps_the_data_and_raises_the_minimum_fen
   EXPECT_GT(target_.machine.sessions().predicted_context({target_.now, Index(1)}).token_floor, 0u);
 }
 
-TEST_F(Restoring, a_snapshot_with_a_gap_or_a_changed_byte_is_never_committed) {
+TEST_F(GroupRestoreTest, a_snapshot_with_a_gap_or_a_changed_byte_is_never_committed) {
   step({Kind::kBegin, 7});
   EXPECT_TRUE(contains(load(10, 20), "out of order"));
   step({Kind::kBegin, 7});
@@ -92,7 +92,7 @@ TEST_F(Restoring, a_snapshot_with_a_gap_or_a_changed_byte_is_never_committed) {
   EXPECT_EQ(target_.word("old"), "1:old");
 }
 
-TEST_F(Restoring, an_abandoned_restore_is_cancelled_or_replaced) {
+TEST_F(GroupRestoreTest, an_abandoned_restore_is_cancelled_or_replaced) {
   step({Kind::kBegin, 7});
   step({Kind::kBegin, 8});
   EXPECT_TRUE(contains(load(0, 10), "replaced"));

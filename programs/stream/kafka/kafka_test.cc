@@ -24,9 +24,9 @@ struct Sealed {
   std::string records;
 };
 
-class Topics : public testing::Test {
+class KafkaTest : public testing::Test {
  protected:
-  Topics() {
+  KafkaTest() {
     auto engine = kernel::Engine::open();
     EXPECT_TRUE(engine.ok());
     engine_ = std::move(*engine);
@@ -58,7 +58,7 @@ class Topics : public testing::Test {
 };
 
 // A sealed part whose end is not past the end of the previous part would count as already sent.
-TEST_F(Topics, the_row_count_of_a_sink_includes_rows_merged_from_parallel_sinks) {
+TEST_F(KafkaTest, the_row_count_of_a_sink_includes_rows_merged_from_parallel_sinks) {
   const auto copy = sink();
   push(*copy, 3);
   const auto whole = sink();
@@ -70,7 +70,7 @@ TEST_F(Topics, the_row_count_of_a_sink_includes_rows_merged_from_parallel_sinks)
 }
 
 // Partitions may be added to the topic later.
-TEST_F(Topics, a_kafka_reader_without_a_partition_stays_idle_unless_its_input_is_bounded) {
+TEST_F(KafkaTest, a_kafka_reader_without_a_partition_stays_idle_unless_its_input_is_bounded) {
   MockBrokers brokers;
   brokers.create("t", 1);
   for (const bool is_bounded : {false, true}) {
@@ -86,7 +86,7 @@ TEST_F(Topics, a_kafka_reader_without_a_partition_stays_idle_unless_its_input_is
 }
 
 // A reader of only some of the partitions must also tell an outage from an idle partition.
-TEST_F(Topics, a_partition_is_not_idle_while_no_broker_responds) {
+TEST_F(KafkaTest, a_partition_is_not_idle_while_no_broker_responds) {
   MockBrokers brokers;
   brokers.create("t", 1);
   auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "', idle = 1"));

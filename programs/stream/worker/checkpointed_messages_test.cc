@@ -9,7 +9,7 @@ namespace {
 using std::chrono::minutes;
 using std::chrono::seconds;
 
-class SettledMessagesTest : public testing::Test {
+class CheckpointedMessagesTest : public testing::Test {
  protected:
   // Simulates a job that reads once per second.
   void read_for(seconds time) {
@@ -23,7 +23,7 @@ class SettledMessagesTest : public testing::Test {
   CheckpointedMessages::Clock::time_point now_{minutes(1'000)};
 };
 
-TEST_F(SettledMessagesTest, a_message_is_remembered_while_it_may_still_be_redelivered) {
+TEST_F(CheckpointedMessagesTest, a_message_is_remembered_while_it_may_still_be_redelivered) {
   read_for(seconds(1));
   messages_.add("1-17", "1-17-2");
   read_for(seconds(119));
@@ -36,7 +36,8 @@ TEST_F(SettledMessagesTest, a_message_is_remembered_while_it_may_still_be_redeli
 
 // All message leases expire while a job waits for its sink. The messages are redelivered when the
 // job reads again.
-TEST_F(SettledMessagesTest, message_ids_kept_for_deduplication_do_not_expire_while_reads_pause) {
+TEST_F(CheckpointedMessagesTest,
+       message_ids_kept_for_deduplication_do_not_expire_while_reads_pause) {
   read_for(seconds(1));
   messages_.add("1-17", "1-17-2");
   for (int wait = 0; wait < 3; ++wait) {

@@ -48,7 +48,7 @@ class NoProposer final : public state::Proposer {
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kCachedGroup; }
 };
 
-class CachingTest : public ::testing::Test {
+class CacheProtocolTest : public ::testing::Test {
  protected:
   void send_request(const HomeRequest& request) {
     HomeCall call{.group = kCachedGroup,
@@ -83,7 +83,7 @@ class CachingTest : public ::testing::Test {
   std::string printed;
 };
 
-TEST_F(CachingTest, a_write_that_waited_for_an_invalidation_still_triggers_write_back) {
+TEST_F(CacheProtocolTest, a_write_that_waited_for_an_invalidation_still_triggers_write_back) {
   int announced = 0;
   caching.on_unsaved([&announced] { ++announced; });
   caching.restart(kCachedGroup, Term(1), ports.clock);
@@ -102,7 +102,7 @@ TEST_F(CachingTest, a_write_that_waited_for_an_invalidation_still_triggers_write
 }
 
 // The second read may have started after a write that the first read's result does not include.
-TEST_F(CachingTest, a_coalesced_read_that_times_out_does_not_get_a_stale_response) {
+TEST_F(CacheProtocolTest, a_coalesced_read_that_times_out_does_not_get_a_stale_response) {
   ports.is_leader = false;
   read(Duration::seconds(1));
   ports.clock = ports.clock + Duration::millis(50);

@@ -14,9 +14,9 @@ namespace {
 
 using state::ServiceId;
 
-class EarlierLeases : public OneNode {
+class EarlierCacheLeaseTest : public OneNode {
  protected:
-  EarlierLeases() {
+  EarlierCacheLeaseTest() {
     options_.groups = 1;
     registry_.add(ServiceId::kCache, [] { return state::host<coherence::State>(); });
     registry_.add(ServiceId::kLock, [] { return state::host<service::lock::State>(); });
@@ -57,7 +57,7 @@ class EarlierLeases : public OneNode {
   }
 };
 
-TEST_F(EarlierLeases, a_write_waits_for_earlier_cache_leases_even_if_caching_is_off) {
+TEST_F(EarlierCacheLeaseTest, a_write_waits_for_earlier_cache_leases_even_if_caching_is_off) {
   start_leading();
   grant(Duration::millis(1'500));
   ASSERT_TRUE(put("key", "old").ok());
@@ -72,7 +72,7 @@ TEST_F(EarlierLeases, a_write_waits_for_earlier_cache_leases_even_if_caching_is_
   EXPECT_LE(world_.now() - later, Duration::millis(100));
 }
 
-TEST_F(EarlierLeases, a_lock_owner_is_not_renewed_while_its_expiry_waits_for_cache_leases) {
+TEST_F(EarlierCacheLeaseTest, a_lock_owner_is_not_renewed_while_its_expiry_waits_for_cache_leases) {
   constexpr service::lock::OwnerRef kWho = {.owner = "worker"};
   start_leading();
   grant(Duration::seconds(3));

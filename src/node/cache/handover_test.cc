@@ -13,9 +13,9 @@ constexpr GroupId kMoved(3);
 constexpr NodeId kHeir(2);
 using FlushState = PreTransferFlush::FlushState;
 
-class HandoverTest : public ::testing::Test {
+class PreTransferFlushTest : public ::testing::Test {
  protected:
-  HandoverTest() {
+  PreTransferFlushTest() {
     store.begin(kMoved, 1, Stamp());
     write();
   }
@@ -38,7 +38,7 @@ class HandoverTest : public ::testing::Test {
   Instant now = Instant() + Duration::seconds(100);
 };
 
-TEST_F(HandoverTest, the_transfer_target_leads_once_all_dirty_values_are_saved) {
+TEST_F(PreTransferFlushTest, the_transfer_target_leads_once_all_dirty_values_are_saved) {
   EXPECT_EQ(begin(), FlushState::kSaving);
   EXPECT_EQ(tick(), NodeId());
   EXPECT_EQ(begin(), FlushState::kSaving) << "asked again";
@@ -48,7 +48,7 @@ TEST_F(HandoverTest, the_transfer_target_leads_once_all_dirty_values_are_saved) 
   EXPECT_EQ(begin(), FlushState::kReady);
 }
 
-TEST_F(HandoverTest, leadership_is_not_transferred_while_dirty_values_cannot_be_saved) {
+TEST_F(PreTransferFlushTest, leadership_is_not_transferred_while_dirty_values_cannot_be_saved) {
   EXPECT_EQ(begin(), FlushState::kSaving);
   now = now + PreTransferFlush::kTimeout;
   EXPECT_EQ(tick(), NodeId());

@@ -40,9 +40,9 @@ class Ports final : public CacheProtocolHost {
   mutable size_t clock_reads = 0;  // counts how often requests are examined
 };
 
-class HomeCallsTest : public ::testing::Test {
+class HomeCallQueueTest : public ::testing::Test {
  protected:
-  HomeCallsTest() {
+  HomeCallQueueTest() {
     EXPECT_TRUE(calls.restart(kLed, Term(1)).empty());
     home.begin(kLed, Instant());
   }
@@ -95,7 +95,7 @@ class HomeCallsTest : public ::testing::Test {
   uint64_t number = 0;
 };
 
-TEST_F(HomeCallsTest, a_write_waits_for_the_nodes_that_cache_the_value) {
+TEST_F(HomeCallQueueTest, a_write_waits_for_the_nodes_that_cache_the_value) {
   put("1");
   EXPECT_EQ(heard(), "done ") << "nobody holds it";
   get();
@@ -109,7 +109,7 @@ TEST_F(HomeCallsTest, a_write_waits_for_the_nodes_that_cache_the_value) {
   EXPECT_EQ(heard(), "2+ ");
 }
 
-TEST_F(HomeCallsTest, a_write_waits_for_an_unresponsive_holder_until_its_lease_expires) {
+TEST_F(HomeCallQueueTest, a_write_waits_for_an_unresponsive_holder_until_its_lease_expires) {
   put("1");
   get();
   put("2");
@@ -122,7 +122,7 @@ TEST_F(HomeCallsTest, a_write_waits_for_an_unresponsive_holder_until_its_lease_e
   EXPECT_EQ(heard(), "done ");
 }
 
-TEST_F(HomeCallsTest, a_new_request_costs_the_same_however_many_wait) {
+TEST_F(HomeCallQueueTest, a_new_request_costs_the_same_however_many_wait) {
   constexpr size_t kWaiting = 1'000;
   const coherence::RegionOptions room{.entries_max = 1, .bytes_max = 1'000};
   for (size_t at = 0; at <= kWaiting; ++at) {
@@ -146,7 +146,7 @@ TEST_F(HomeCallsTest, a_new_request_costs_the_same_however_many_wait) {
   EXPECT_TRUE(calls.empty());
 }
 
-TEST_F(HomeCallsTest, changes_of_a_key_keep_their_order) {
+TEST_F(HomeCallQueueTest, changes_of_a_key_keep_their_order) {
   put("1");
   get();
   put("2");
@@ -158,7 +158,7 @@ TEST_F(HomeCallsTest, changes_of_a_key_keep_their_order) {
   EXPECT_EQ(heard(), "done done 3+ ");
 }
 
-TEST_F(HomeCallsTest, cache_requests_wait_until_leadership_is_confirmed) {
+TEST_F(HomeCallQueueTest, cache_requests_wait_until_leadership_is_confirmed) {
   ports.certain = false;
   put("1");
   get();
@@ -173,7 +173,7 @@ TEST_F(HomeCallsTest, cache_requests_wait_until_leadership_is_confirmed) {
   EXPECT_EQ(heard(), "timeout ");
 }
 
-TEST_F(HomeCallsTest, a_new_leader_waits_for_the_cache_leases_of_its_predecessor) {
+TEST_F(HomeCallQueueTest, a_new_leader_waits_for_the_cache_leases_of_its_predecessor) {
   home.end(kLed, ports.clock);
   EXPECT_TRUE(calls.restart(kLed, Term(2)).empty());
   home.begin(kLed, ports.clock + Duration::millis(150));
@@ -185,7 +185,7 @@ TEST_F(HomeCallsTest, a_new_leader_waits_for_the_cache_leases_of_its_predecessor
   EXPECT_EQ(heard(), "- done ");
 }
 
-TEST_F(HomeCallsTest, waiting_requests_are_redirected_to_the_next_leader) {
+TEST_F(HomeCallQueueTest, waiting_requests_are_redirected_to_the_next_leader) {
   put("1");
   get();
   put("2");
@@ -198,7 +198,7 @@ TEST_F(HomeCallsTest, waiting_requests_are_redirected_to_the_next_leader) {
   EXPECT_TRUE(calls.empty());
 }
 
-TEST_F(HomeCallsTest, a_claim_on_a_key_waits_for_the_previous_claim) {
+TEST_F(HomeCallQueueTest, a_claim_on_a_key_waits_for_the_previous_claim) {
   const HomeRequest claim{
       .verb = Verb::kClaim, .region = 1, .key = "k", .ttl = Duration::seconds(5), .waits = true};
   say(claim);

@@ -125,7 +125,7 @@ TEST(bootstrap, succeeds_whenever_any_node_is_partitioned_or_loses_power) {
 }
 
 // One founder of two, without replicas or a network.
-class FoundingAlone : public OnePart, public Bootstrapper::ReplicaHost {
+class LoneBootstrapTest : public ComponentTest, public Bootstrapper::ReplicaHost {
  protected:
   void SetUp() override {
     options_.initial.push_back({NodeId(2), "", "", ""});
@@ -142,7 +142,7 @@ class FoundingAlone : public OnePart, public Bootstrapper::ReplicaHost {
   Bootstrapper bootstrapper_{options_, storage_, *this, [this] { done_ += "resized "; }};
 };
 
-TEST_F(FoundingAlone, replicas_start_once_all_initial_members_have_persisted_them) {
+TEST_F(LoneBootstrapTest, replicas_start_once_all_initial_members_have_persisted_them) {
   bootstrapper_.on_stage(NodeId(2), bootstrapper_.stage());
   EXPECT_EQ(done_, "found ");
   ASSERT_TRUE(storage_.establish().ok());
@@ -151,7 +151,7 @@ TEST_F(FoundingAlone, replicas_start_once_all_initial_members_have_persisted_the
   EXPECT_FALSE(bootstrapper_.awaits_founders());
 }
 
-TEST_F(FoundingAlone, an_empty_node_in_an_established_cluster_does_not_bootstrap) {
+TEST_F(LoneBootstrapTest, an_empty_node_in_an_established_cluster_does_not_bootstrap) {
   bootstrapper_.on_stage(NodeId(9), "\x01\x05\x05");  // stage "lived", 5 partitions, 5 groups
   EXPECT_EQ(done_, "resized join ");
   EXPECT_EQ(storage_.identity().groups, 5u);

@@ -10,7 +10,7 @@ namespace {
 
 constexpr uint64_t kMebibyte = 1024 * 1024;
 
-class Heavy : public ::testing::Test {
+class HeavyCommandQueueTest : public ::testing::Test {
  protected:
   void add(const std::string& name, uint64_t work, uint64_t key, uint64_t size = 10) {
     commands_.add({.group = GroupId(1),
@@ -38,7 +38,7 @@ class Heavy : public ::testing::Test {
   uint32_t user_ = 0;
 };
 
-TEST_F(Heavy, a_command_is_assumed_to_conflict_if_it_has_too_many_keys_to_compare) {
+TEST_F(HeavyCommandQueueTest, a_command_is_assumed_to_conflict_if_it_has_too_many_keys_to_compare) {
   const auto keys = [](size_t count, uint64_t key) {
     return TouchedKeys{.lines = std::vector(count, coherence::LineId(key))};
   };
@@ -50,7 +50,7 @@ TEST_F(Heavy, a_command_is_assumed_to_conflict_if_it_has_too_many_keys_to_compar
   EXPECT_FALSE(commands_.holds(GroupId(2), keys(100, 2)));
 }
 
-TEST_F(Heavy, large_commands_go_one_after_the_other_with_pauses) {
+TEST_F(HeavyCommandQueueTest, large_commands_go_one_after_the_other_with_pauses) {
   add("a", 8 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
@@ -64,7 +64,7 @@ TEST_F(Heavy, large_commands_go_one_after_the_other_with_pauses) {
   EXPECT_EQ(after(Duration::millis(20)), "c ");
 }
 
-TEST_F(Heavy, an_oversized_command_is_refused_and_does_not_block_others_for_long) {
+TEST_F(HeavyCommandQueueTest, an_oversized_command_is_refused_and_does_not_block_others_for_long) {
   add("a", 5'000 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
@@ -72,7 +72,7 @@ TEST_F(Heavy, an_oversized_command_is_refused_and_does_not_block_others_for_long
   EXPECT_EQ(after(Duration::millis(500)), "b ");
 }
 
-TEST_F(Heavy, users_take_turns_and_an_idle_user_accumulates_no_credit) {
+TEST_F(HeavyCommandQueueTest, users_take_turns_and_an_idle_user_accumulates_no_credit) {
   std::string order;
   const auto add_all = [&](uint32_t user, std::string_view names) {
     user_ = user;
@@ -93,7 +93,7 @@ TEST_F(Heavy, users_take_turns_and_an_idle_user_accumulates_no_credit) {
   EXPECT_EQ(order, "a b c d X e Y f Z g ");
 }
 
-TEST_F(Heavy, several_commands_of_moderate_size_run_concurrently) {
+TEST_F(HeavyCommandQueueTest, several_commands_of_moderate_size_run_concurrently) {
   for (int number = 0; number < 10; ++number) {
     add(std::to_string(number), 2 * kMebibyte, static_cast<uint64_t>(number));
   }
@@ -104,7 +104,7 @@ TEST_F(Heavy, several_commands_of_moderate_size_run_concurrently) {
   EXPECT_EQ(all, "0 1 2 3 ");
 }
 
-TEST_F(Heavy, the_pause_after_a_command_grows_with_its_work_up_to_a_limit) {
+TEST_F(HeavyCommandQueueTest, the_pause_after_a_command_grows_with_its_work_up_to_a_limit) {
   for (int number = 0; number < 3; ++number) {
     add(std::to_string(number), number == 0 ? 2 * kMebibyte : 8 * kMebibyte, 1);
   }
@@ -118,7 +118,7 @@ TEST_F(Heavy, the_pause_after_a_command_grows_with_its_work_up_to_a_limit) {
   EXPECT_EQ(after(HeavyCommandQueue::kPauseMax), "2 ");
 }
 
-TEST_F(Heavy, a_large_command_can_delay_the_next_one_by_half_of_its_own_duration) {
+TEST_F(HeavyCommandQueueTest, a_large_command_can_delay_the_next_one_by_half_of_its_own_duration) {
   add("a", 8 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
@@ -128,7 +128,7 @@ TEST_F(Heavy, a_large_command_can_delay_the_next_one_by_half_of_its_own_duration
   EXPECT_EQ(after(Duration::millis(1)), "b ");
 }
 
-TEST_F(Heavy, commands_on_the_same_key_keep_their_order) {
+TEST_F(HeavyCommandQueueTest, commands_on_the_same_key_keep_their_order) {
   add("a", 8 * kMebibyte, 1);
   EXPECT_EQ(after({}), "a ");
   EXPECT_FALSE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(1)}}))
@@ -144,14 +144,15 @@ TEST_F(Heavy, commands_on_the_same_key_keep_their_order) {
   EXPECT_EQ(after(Duration::millis(40)), "b small ");
 }
 
-TEST_F(Heavy, a_group_without_a_majority_does_not_delay_others_for_long) {
+TEST_F(HeavyCommandQueueTest, a_group_without_a_majority_does_not_delay_others_for_long) {
   add("a", 8 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
   EXPECT_EQ(after(HeavyCommandQueue::kTimeout), "b ");
 }
 
-TEST_F(Heavy, the_queue_of_large_commands_reports_when_it_next_needs_a_timer_wakeup) {
+TEST_F(HeavyCommandQueueTest,
+       the_queue_of_large_commands_reports_when_it_next_needs_a_timer_wakeup) {
   add("a", 8 * kMebibyte, 1);
   EXPECT_EQ(commands_.next_change(now_), now_);
   EXPECT_EQ(after({}), "a ");
@@ -165,7 +166,7 @@ TEST_F(Heavy, the_queue_of_large_commands_reports_when_it_next_needs_a_timer_wak
   EXPECT_EQ(after(Duration::nanos(1)), "b ");
 }
 
-TEST_F(Heavy, waiting_commands_are_limited_in_time_and_in_memory) {
+TEST_F(HeavyCommandQueueTest, waiting_commands_are_limited_in_time_and_in_memory) {
   add("a", 8 * kMebibyte, 1);
   EXPECT_EQ(after({}), "a ");
   add("b", 8 * kMebibyte, 1, HeavyCommandQueue::kWaitingBytesMax);

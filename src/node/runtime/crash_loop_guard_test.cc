@@ -10,9 +10,9 @@
 namespace quorate::node {
 namespace {
 
-class Crashes : public OneNode {
+class CrashLoopGuardTest : public OneNode {
  protected:
-  Crashes() {
+  CrashLoopGuardTest() {
     options_.groups = 1;
     options_.boot = 7;
     options_.crash_file = file_.get();
@@ -59,35 +59,35 @@ class Crashes : public OneNode {
   Index entry_;
 };
 
-TEST_F(Crashes, applying_a_plain_write_does_not_update_the_crash_tracking_file) {
+TEST_F(CrashLoopGuardTest, applying_a_plain_write_does_not_update_the_crash_tracking_file) {
   file_->groups[kGroup.value()].running = 12'345;
   ASSERT_TRUE(put("d", "set").ok());
   EXPECT_EQ(file_->groups[kGroup.value()].mark.entry, 0u);
   EXPECT_EQ(file_->groups[kGroup.value()].running, 12'345u);
 }
 
-TEST_F(Crashes, crashes_in_different_entries_do_not_add_up) {
+TEST_F(CrashLoopGuardTest, crashes_in_different_entries_do_not_add_up) {
   crash_in(entry_);
   crash_in(entry_.next());
   crash_in(entry_);
   EXPECT_FALSE(halts());
 }
 
-TEST_F(Crashes, applying_an_entry_resets_its_crash_count) {
+TEST_F(CrashLoopGuardTest, applying_an_entry_resets_its_crash_count) {
   crash_in(entry_);
   EXPECT_FALSE(halts());
   crash_in(entry_);
   EXPECT_FALSE(halts());
 }
 
-TEST_F(Crashes, a_power_loss_does_not_count_towards_the_crash_loop_limit) {
+TEST_F(CrashLoopGuardTest, a_power_loss_does_not_count_towards_the_crash_loop_limit) {
   crash_in(entry_);
   ++options_.boot;
   crash_in(entry_);
   EXPECT_FALSE(halts());
 }
 
-TEST_F(Crashes, two_crashes_halt_the_group_until_it_retries_by_itself) {
+TEST_F(CrashLoopGuardTest, two_crashes_halt_the_group_until_it_retries_by_itself) {
   crash_in(entry_);
   crash_in(entry_);
   ASSERT_TRUE(halts());
@@ -97,14 +97,14 @@ TEST_F(Crashes, two_crashes_halt_the_group_until_it_retries_by_itself) {
   EXPECT_EQ(get("c"), "set");
 }
 
-TEST_F(Crashes, the_crash_loop_error_says_when_the_crashing_command_cannot_be_skipped) {
+TEST_F(CrashLoopGuardTest, the_crash_loop_error_says_when_the_crashing_command_cannot_be_skipped) {
   crash_in(entry_);
   crash_in(entry_);
   ASSERT_TRUE(halts());
   EXPECT_TRUE(says("cannot be skipped"));
 }
 
-TEST_F(Crashes, applied_commands_cannot_be_skipped_after_a_clean_stop_and_a_reboot) {
+TEST_F(CrashLoopGuardTest, applied_commands_cannot_be_skipped_after_a_clean_stop_and_a_reboot) {
   stop();
   ++options_.boot;
   ASSERT_TRUE(start().ok());
@@ -112,7 +112,7 @@ TEST_F(Crashes, applied_commands_cannot_be_skipped_after_a_clean_stop_and_a_rebo
   EXPECT_TRUE(may_skip(entry_.next()));
 }
 
-TEST_F(Crashes, the_applied_index_in_a_copied_crash_tracking_file_is_discarded) {
+TEST_F(CrashLoopGuardTest, the_applied_index_in_a_copied_crash_tracking_file_is_discarded) {
   file_->bind_to(1);
   for (const bool is_copy : {false, true}) {
     stop();
@@ -122,7 +122,7 @@ TEST_F(Crashes, the_applied_index_in_a_copied_crash_tracking_file_is_discarded) 
   }
 }
 
-TEST_F(Crashes, an_acknowledged_write_cannot_be_skipped_after_a_kill_or_a_power_loss) {
+TEST_F(CrashLoopGuardTest, an_acknowledged_write_cannot_be_skipped_after_a_kill_or_a_power_loss) {
   const auto durable = std::make_shared<CrashFile>();
   options_.sync_crash_file = [this, durable] {
     *durable = *file_;
@@ -144,7 +144,8 @@ TEST_F(Crashes, an_acknowledged_write_cannot_be_skipped_after_a_kill_or_a_power_
   }
 }
 
-TEST_F(Crashes, an_outdated_crash_tracking_file_does_not_allow_skipping_applied_entries) {
+TEST_F(CrashLoopGuardTest,
+       an_outdated_crash_tracking_file_does_not_allow_skipping_applied_entries) {
   for (const uint64_t valid_for : {options_.boot + 100, options_.boot}) {
     stop();
     file_->valid_for = valid_for;
@@ -154,7 +155,7 @@ TEST_F(Crashes, an_outdated_crash_tracking_file_does_not_allow_skipping_applied_
   }
 }
 
-TEST_F(Crashes, commands_answered_before_a_crash_in_their_log_entry_cannot_be_skipped) {
+TEST_F(CrashLoopGuardTest, commands_answered_before_a_crash_in_their_log_entry_cannot_be_skipped) {
   const auto at_crash = std::make_unique<CrashFile>();
   for (const std::string_view key : {"d", "e", "f"}) {
     kv_->write(kv::Put{.key = key, .value = "set"}, {}, [&, key](const auto&, const auto&) {
@@ -177,7 +178,7 @@ TEST_F(Crashes, commands_answered_before_a_crash_in_their_log_entry_cannot_be_sk
   EXPECT_FALSE(may_skip(entry_.next(), 2));
 }
 
-TEST_F(Crashes, a_command_followed_by_a_membership_change_cannot_be_skipped) {
+TEST_F(CrashLoopGuardTest, a_command_followed_by_a_membership_change_cannot_be_skipped) {
   kv_->write(kv::Put{.key = "d", .value = "set"}, {}, [](const auto&, const auto&) {});
   Group& group = *node_->group(kGroup);
   group.work(clock_->now());
@@ -187,7 +188,7 @@ TEST_F(Crashes, a_command_followed_by_a_membership_change_cannot_be_skipped) {
   EXPECT_FALSE(may_skip(entry_.next()));
 }
 
-TEST_F(Crashes, a_replica_stays_halted_until_skipping_a_command_is_confirmed) {
+TEST_F(CrashLoopGuardTest, a_replica_stays_halted_until_skipping_a_command_is_confirmed) {
   options_.skips = {{{kGroup, entry_, 1}, false}};
   stop();
   ASSERT_TRUE(start().ok());
@@ -199,7 +200,7 @@ TEST_F(Crashes, a_replica_stays_halted_until_skipping_a_command_is_confirmed) {
   EXPECT_EQ(get("c"), "set");
 }
 
-TEST_F(Crashes, a_command_is_not_skipped_unless_a_copy_is_saved) {
+TEST_F(CrashLoopGuardTest, a_command_is_not_skipped_unless_a_copy_is_saved) {
   options_.skips = {{{kGroup, entry_, 1}, true}};
   options_.save_command = [](const CommandId&, const state::BatchCommand&) {
     return Status(Code::kResourceExhausted, "the disk is full");
@@ -215,7 +216,7 @@ TEST_F(Crashes, a_command_is_not_skipped_unless_a_copy_is_saved) {
   EXPECT_EQ(get("b"), "set");
 }
 
-TEST_F(Crashes, three_crashes_halt_the_group_until_a_clean_restart) {
+TEST_F(CrashLoopGuardTest, three_crashes_halt_the_group_until_a_clean_restart) {
   for (int times = 0; times < 3; ++times) {
     crash_in(entry_);
   }
@@ -227,7 +228,7 @@ TEST_F(Crashes, three_crashes_halt_the_group_until_a_clean_restart) {
   EXPECT_EQ(get("c"), "set");
 }
 
-TEST_F(Crashes, skipping_a_command_is_durable_and_the_rest_of_its_log_entry_is_applied) {
+TEST_F(CrashLoopGuardTest, skipping_a_command_is_durable_and_the_rest_of_its_log_entry_is_applied) {
   options_.skips = {{{kGroup, entry_, 1}, true}};
   for (int starts = 0; starts < 2; ++starts) {
     stop();
@@ -240,7 +241,7 @@ TEST_F(Crashes, skipping_a_command_is_durable_and_the_rest_of_its_log_entry_is_a
   }
 }
 
-TEST_F(Crashes, groups_apply_entries_suspected_of_a_crash_one_at_a_time) {
+TEST_F(CrashLoopGuardTest, groups_apply_entries_suspected_of_a_crash_one_at_a_time) {
   Context context(*clock_, *timer_, options_);
   file_->groups[2].suspect = file_->groups[3].suspect = 5;
   CrashLoopGuard first(GroupId(2), context, Index());

@@ -24,7 +24,7 @@ struct CountingNet final : env::Net {
   size_t queued = 0;
 };
 
-class PeersTest : public OnePart {
+class PeersTest : public ComponentTest {
  protected:
   bool record_heartbeat(NodeId from, uint64_t incarnation) {
     std::string beat;

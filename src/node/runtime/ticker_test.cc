@@ -16,7 +16,7 @@ struct CountedTicks final : Tickable {
   bool wants = true;
 };
 
-TEST_F(OnePart, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
+TEST_F(ComponentTest, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
   Ticker ticker(context_, [] {});
   CountedTicks quiet, busy, dirty;
   quiet.wants = false;
@@ -35,7 +35,7 @@ TEST_F(OnePart, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
   EXPECT_TRUE(dirty.tick_due);
 }
 
-TEST_F(OnePart, a_process_stall_skips_one_raft_tick_but_never_two_in_a_row) {
+TEST_F(ComponentTest, a_process_stall_skips_one_raft_tick_but_never_two_in_a_row) {
   Ticker ticker(context_, [] {});
   pass(Ticker::kStall * 2);
   EXPECT_FALSE(ticker.begin());
@@ -44,7 +44,7 @@ TEST_F(OnePart, a_process_stall_skips_one_raft_tick_but_never_two_in_a_row) {
   EXPECT_EQ(context_.counters.stalls, 1u);
 }
 
-TEST_F(OnePart, an_idle_node_sleeps_until_its_heartbeat_or_until_a_group_is_active) {
+TEST_F(ComponentTest, an_idle_node_sleeps_until_its_heartbeat_or_until_a_group_is_active) {
   options_.raft.heartbeat_interval = Duration::seconds(1);
   int fired = 0;
   Ticker ticker(context_, [&fired] { ++fired; });

@@ -6,7 +6,7 @@
 namespace quorate::node {
 namespace {
 
-class FlowControlTest : public ::testing::Test {
+class ApplyLagThrottleTest : public ::testing::Test {
  protected:
   void apply_for(Duration time, bool has_more = false) {
     flow_.on_slice(now_, now_ + time, has_more);
@@ -17,7 +17,8 @@ class FlowControlTest : public ::testing::Test {
   ApplyLagThrottle flow_;
 };
 
-TEST_F(FlowControlTest, gaps_between_applies_count_as_busy_time_only_while_entries_are_pending) {
+TEST_F(ApplyLagThrottleTest,
+       gaps_between_applies_count_as_busy_time_only_while_entries_are_pending) {
   for (const bool has_more : {false, true}) {
     apply_for(Duration::millis(3), has_more);
     now_ = now_ + ApplyLagThrottle::kWindowMin;
@@ -26,7 +27,7 @@ TEST_F(FlowControlTest, gaps_between_applies_count_as_busy_time_only_while_entri
   }
 }
 
-TEST_F(FlowControlTest, cheap_writes_are_not_paused_for_a_lagging_follower) {
+TEST_F(ApplyLagThrottleTest, cheap_writes_are_not_paused_for_a_lagging_follower) {
   apply_for(ApplyLagThrottle::kWindowMin);
   for (int count = 0; count < 10'000; ++count) {
     ASSERT_FALSE(flow_.on_lagging(now_));
@@ -36,7 +37,7 @@ TEST_F(FlowControlTest, cheap_writes_are_not_paused_for_a_lagging_follower) {
   }
 }
 
-TEST_F(FlowControlTest, background_work_does_not_extend_a_pause) {
+TEST_F(ApplyLagThrottleTest, background_work_does_not_extend_a_pause) {
   apply_for(Duration::seconds(9));
   EXPECT_TRUE(flow_.on_lagging(now_));
   apply_for(ApplyLagThrottle::kPauseMax);

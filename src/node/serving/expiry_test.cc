@@ -8,7 +8,7 @@
 namespace quorate::node {
 namespace {
 
-TEST_F(OnePart, an_expiry_command_in_flight_blocks_the_next_one_and_lease_renewals) {
+TEST_F(ComponentTest, an_expiry_command_in_flight_blocks_the_next_one_and_lease_renewals) {
   GroupState state = new_state();
   ExpiryDriver expiry(state);
   const auto second = kv::Expiration::lasting(Duration::seconds(1));

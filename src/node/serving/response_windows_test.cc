@@ -8,7 +8,7 @@
 namespace quorate::node {
 namespace {
 
-class Windows : public ::testing::Test {
+class ResponseWindowsTest : public ::testing::Test {
  protected:
   static constexpr uint64_t kWindow = ResponseWindows::kGroupBytes;
 
@@ -29,7 +29,7 @@ class Windows : public ::testing::Test {
   ResponseWindows::Link link_ = {0, 0};
 };
 
-TEST_F(Windows, response_backpressure_on_a_congested_link_is_applied_per_user) {
+TEST_F(ResponseWindowsTest, response_backpressure_on_a_congested_link_is_applied_per_user) {
   const uint64_t first = fill(1);
   EXPECT_LT(first, 2 * kWindow);
   EXPECT_EQ(fill(2), kWindow);
@@ -40,7 +40,7 @@ TEST_F(Windows, response_backpressure_on_a_congested_link_is_applied_per_user) {
   EXPECT_EQ(fill(2), 0u);
 }
 
-TEST_F(Windows, many_users_together_do_not_overflow_the_link) {
+TEST_F(ResponseWindowsTest, many_users_together_do_not_overflow_the_link) {
   for (uint32_t user = 0; user < 100; ++user) {
     fill(user);
   }

@@ -134,12 +134,12 @@ constexpr sim::ServiceDefinition kTallyService[] = {
            registry.add(kTally, [] { return std::make_unique<Tally>(); });
          }}};
 
-class Tallies : public ::testing::Test {
+class SpeculationTest : public ::testing::Test {
  protected:
   // The answer or the name of the error. Empty while the request is pending.
   using Heard = const std::string&;
 
-  explicit Tallies(const std::string& settings = "")
+  explicit SpeculationTest(const std::string& settings = "")
       : plan_(sim::parse_plan("test", "nodes 3\ngroups 1\n" + settings).value()) {
     tally_control = {};
     for (const NodeId id : all_.ids()) {
@@ -150,7 +150,7 @@ class Tallies : public ::testing::Test {
     run_for(Duration::millis(300));
     tally_control = {};
   }
-  ~Tallies() override { all_.end_all(); }
+  ~SpeculationTest() override { all_.end_all(); }
 
   NodeId leader() { return all_.leader_of(kTallyGroup); }
   NodeId follower() { return NodeId(leader().value() % 3 + 1); }
@@ -208,22 +208,22 @@ class Tallies : public ::testing::Test {
   std::deque<std::string> heard_;
 };
 
-class TalliesWithoutLeases : public Tallies {
+class NoLeaseSpeculationTest : public SpeculationTest {
  protected:
-  TalliesWithoutLeases() : Tallies("lease_reads 0\n") {}
+  NoLeaseSpeculationTest() : SpeculationTest("lease_reads 0\n") {}
 };
 
-class TalliesWithShortLogs : public Tallies {
+class ShortLogSpeculationTest : public SpeculationTest {
  protected:
-  TalliesWithShortLogs() : Tallies("snapshot_log_bytes 1024\n") {}
+  ShortLogSpeculationTest() : SpeculationTest("snapshot_log_bytes 1024\n") {}
 };
 
 // ---- flow control -------------------------------------------------------------------------------
 
 // The leader has applied two long commands, and a follower is still applying the first.
-class TalliesWithSlowFollower : public Tallies {
+class SlowFollowerSpeculationTest : public SpeculationTest {
  protected:
-  TalliesWithSlowFollower() {
+  SlowFollowerSpeculationTest() {
     tally_control.stuck = group(follower()).machine().service(kTally);
     for (int count = 0; count < 2; ++count) {
       Heard heard = hold(leader(), "long");
@@ -234,7 +234,7 @@ class TalliesWithSlowFollower : public Tallies {
   }
 };
 
-TEST_F(TalliesWithSlowFollower, writes_wait_for_the_follower_to_catch_up_but_reads_do_not) {
+TEST_F(SlowFollowerSpeculationTest, writes_wait_for_the_follower_to_catch_up_but_reads_do_not) {
   Heard write = propose(leader(), "double");
   Heard read = query(leader());
   run_for(Duration::seconds(1));
@@ -247,7 +247,7 @@ TEST_F(TalliesWithSlowFollower, writes_wait_for_the_follower_to_catch_up_but_rea
   EXPECT_EQ(write, "6");
 }
 
-TEST_F(TalliesWithSlowFollower, writes_continue_if_the_follower_never_catches_up) {
+TEST_F(SlowFollowerSpeculationTest, writes_continue_if_the_follower_never_catches_up) {
   Heard first = propose(leader(), "add");
   run_for(ApplyLagThrottle::kPauseMax + Duration::millis(100));
   Heard second = propose(leader(), "add");
@@ -255,7 +255,7 @@ TEST_F(TalliesWithSlowFollower, writes_continue_if_the_follower_never_catches_up
   EXPECT_EQ(first + second, "45");
 }
 
-TEST_F(TalliesWithSlowFollower, writes_do_not_wait_for_an_unreachable_follower) {
+TEST_F(SlowFollowerSpeculationTest, writes_do_not_wait_for_an_unreachable_follower) {
   Heard write = propose(leader(), "add");
   isolate(follower());
   run_for(Duration::seconds(2));
@@ -264,7 +264,7 @@ TEST_F(TalliesWithSlowFollower, writes_do_not_wait_for_an_unreachable_follower) 
 
 // ---- yielding -----------------------------------------------------------------------------------
 
-TEST_F(Tallies, a_long_command_blocks_reads_but_causes_no_election) {
+TEST_F(SpeculationTest, a_long_command_blocks_reads_but_causes_no_election) {
   const NodeId first = leader();
   Heard slow = hold(first, "long");
   Heard eventual = query(first, "?", state::Consistency::kEventual);
@@ -282,7 +282,7 @@ TEST_F(Tallies, a_long_command_blocks_reads_but_causes_no_election) {
   EXPECT_EQ(leader(), first);
 }
 
-TEST_F(Tallies, commands_that_wait_for_a_long_command_share_one_entry) {
+TEST_F(SpeculationTest, commands_that_wait_for_a_long_command_share_one_entry) {
   const Index before = last_index();
   (void)hold(leader(), "long");
   for (int count = 0; count < 5; ++count) {
@@ -298,7 +298,7 @@ TEST_F(Tallies, commands_that_wait_for_a_long_command_share_one_entry) {
   EXPECT_EQ(last_index(), before.next().next());
 }
 
-TEST_F(Tallies, a_write_timeout_is_recorded_on_both_the_leader_and_the_forwarding_node) {
+TEST_F(SpeculationTest, a_write_timeout_is_recorded_on_both_the_leader_and_the_forwarding_node) {
   (void)hold(leader(), "long");
   (void)await(
       propose(follower(), "add", {}, LastTimedOutRequest::kWaitMin + Duration::millis(100)));
@@ -307,7 +307,7 @@ TEST_F(Tallies, a_write_timeout_is_recorded_on_both_the_leader_and_the_forwardin
   EXPECT_TRUE(node(follower()).request_timeout().has_value());
 }
 
-TEST_F(Tallies, a_possibly_self_inflicted_timeout_is_recorded_only_during_a_long_command) {
+TEST_F(SpeculationTest, a_possibly_self_inflicted_timeout_is_recorded_only_during_a_long_command) {
   const auto counts = [&](NodeId at, Duration waited, bool may_be_self_inflicted) {
     node(at).requests().note_timeout(kTallyGroup,
                                      {node(at).clock().now() - waited, may_be_self_inflicted});
@@ -329,7 +329,7 @@ TEST_F(Tallies, a_possibly_self_inflicted_timeout_is_recorded_only_during_a_long
   EXPECT_TRUE(counts(follower(), wait, true));
 }
 
-TEST_F(Tallies, a_follower_records_a_timeout_only_if_scripts_of_another_user_caused_it) {
+TEST_F(SpeculationTest, a_follower_records_a_timeout_only_if_scripts_of_another_user_caused_it) {
   const auto counts = [&](uint32_t user) {
     Node& asking = node(follower());
     asking.requests().note_timeout(
@@ -346,7 +346,7 @@ TEST_F(Tallies, a_follower_records_a_timeout_only_if_scripts_of_another_user_cau
   EXPECT_TRUE(counts(innocent));
 }
 
-TEST_F(Tallies, a_request_timeout_is_recorded_even_on_a_node_without_a_replica) {
+TEST_F(SpeculationTest, a_request_timeout_is_recorded_even_on_a_node_without_a_replica) {
   run_for(LastTimedOutRequest::kWaitMin);
   Node& asking = node(follower());
   asking.replicas().destroy(kTallyGroup);
@@ -356,7 +356,7 @@ TEST_F(Tallies, a_request_timeout_is_recorded_even_on_a_node_without_a_replica) 
   EXPECT_TRUE(asking.request_timeout().has_value());
 }
 
-TEST_F(Tallies, a_leader_that_removes_itself_leaves_later_commands_to_its_successor) {
+TEST_F(SpeculationTest, a_leader_that_removes_itself_leaves_later_commands_to_its_successor) {
   const NodeId removed = leader();
   ASSERT_TRUE(group(removed).propose_config({{{raft::ChangeKind::kRemove, removed}}}).ok());
   const Index last = last_index();
@@ -366,14 +366,14 @@ TEST_F(Tallies, a_leader_that_removes_itself_leaves_later_commands_to_its_succes
   EXPECT_EQ(await(later), "2");
 }
 
-TEST_F(Tallies, a_replica_that_is_removed_ends_its_long_command) {
+TEST_F(SpeculationTest, a_replica_that_is_removed_ends_its_long_command) {
   Heard slow = hold(leader(), "long");
   node(leader()).replicas().destroy(kTallyGroup);
   EXPECT_EQ(tally_control.stops, 1);
   EXPECT_EQ(slow, "unknown_outcome");
 }
 
-TEST_F(TalliesWithShortLogs, a_snapshot_ends_the_long_command_of_the_replica_that_it_replaces) {
+TEST_F(ShortLogSpeculationTest, a_snapshot_ends_the_long_command_of_the_replica_that_it_replaces) {
   const NodeId late = follower();
   (void)hold(leader(), "long");
   run_until([&] { return group(late).state().is_occupied(); });
@@ -394,7 +394,7 @@ TEST_F(TalliesWithShortLogs, a_snapshot_ends_the_long_command_of_the_replica_tha
 
 // ---- speculative execution ----------------------------------------------------------------------
 
-TEST_F(Tallies, a_speculative_command_sees_earlier_writes_and_runs_only_on_the_leader) {
+TEST_F(SpeculationTest, a_speculative_command_sees_earlier_writes_and_runs_only_on_the_leader) {
   const Index before = last_index();
   for (const char* body : {"add", "double", "peek", "add", "double", "add"}) {
     (void)propose(leader(), body);
@@ -406,7 +406,7 @@ TEST_F(Tallies, a_speculative_command_sees_earlier_writes_and_runs_only_on_the_l
   EXPECT_EQ(tally_control.tries, 3);
 }
 
-TEST_F(Tallies, steady_plain_commands_do_not_starve_a_speculative_one) {
+TEST_F(SpeculationTest, steady_plain_commands_do_not_starve_a_speculative_one) {
   Heard peek = propose(follower(), "peek");
   for (int count = 0; count < 1'000 && peek.empty(); ++count) {
     (void)propose(leader(), "add");
@@ -415,7 +415,7 @@ TEST_F(Tallies, steady_plain_commands_do_not_starve_a_speculative_one) {
   EXPECT_NE(peek, "");
 }
 
-TEST_F(Tallies, steady_long_commands_do_not_starve_a_speculative_one) {
+TEST_F(SpeculationTest, steady_long_commands_do_not_starve_a_speculative_one) {
   (void)hold(leader(), "long");
   run_for(Duration::millis(20));
   Heard peek = propose(leader(), "peek");
@@ -427,7 +427,7 @@ TEST_F(Tallies, steady_long_commands_do_not_starve_a_speculative_one) {
   EXPECT_EQ(await(peek), "2") << "a later command has overtaken it";
 }
 
-TEST_F(Tallies, a_speculative_command_runs_first_when_a_long_command_finishes) {
+TEST_F(SpeculationTest, a_speculative_command_runs_first_when_a_long_command_finishes) {
   (void)hold(leader(), "long");
   run_for(SpeculativeExecutor::kLongEnough * 2);
   Heard next = propose(leader(), "long");
@@ -437,14 +437,14 @@ TEST_F(Tallies, a_speculative_command_runs_first_when_a_long_command_finishes) {
   EXPECT_EQ(await(next), "3");
 }
 
-TEST_F(Tallies, a_speculative_command_that_changes_nothing_writes_no_log_entry) {
+TEST_F(SpeculationTest, a_speculative_command_that_changes_nothing_writes_no_log_entry) {
   const Index before = last_index();
   EXPECT_EQ(await(propose(leader(), "peek")), "1");
   EXPECT_EQ(await(propose(follower(), "peek")), "1");
   EXPECT_EQ(last_index(), before);
 }
 
-TEST_F(TalliesWithoutLeases, a_partitioned_leader_does_not_return_a_speculative_result) {
+TEST_F(NoLeaseSpeculationTest, a_partitioned_leader_does_not_return_a_speculative_result) {
   const NodeId old = leader();
   const Index before = last_index();
   EXPECT_EQ(await(propose(old, "peek")), "1");
@@ -457,7 +457,7 @@ TEST_F(TalliesWithoutLeases, a_partitioned_leader_does_not_return_a_speculative_
   EXPECT_EQ(await(peek), "2");
 }
 
-TEST_F(Tallies, a_client_kills_the_running_speculative_command_and_not_the_next_one) {
+TEST_F(SpeculationTest, a_client_kills_the_running_speculative_command_and_not_the_next_one) {
   EXPECT_EQ(await(query(follower(), state::kStopSpeculationQuery)), "not_found");
   Heard endless = hold(leader(), "double");
   Heard next = propose(leader(), "double");
@@ -468,7 +468,7 @@ TEST_F(Tallies, a_client_kills_the_running_speculative_command_and_not_the_next_
   EXPECT_EQ(node(leader()).counters().speculations_stopped, 1u);
 }
 
-TEST_F(Tallies, waiting_reads_are_served_between_two_slow_speculative_commands) {
+TEST_F(SpeculationTest, waiting_reads_are_served_between_two_slow_speculative_commands) {
   tally_control.is_held = true;
   Heard first = propose(leader(), "double");
   Heard second = propose(leader(), "double");
@@ -482,7 +482,7 @@ TEST_F(Tallies, waiting_reads_are_served_between_two_slow_speculative_commands) 
   EXPECT_EQ(await(second), "2");
 }
 
-TEST_F(Tallies, a_write_waits_for_only_one_of_many_slow_speculative_commands) {
+TEST_F(SpeculationTest, a_write_waits_for_only_one_of_many_slow_speculative_commands) {
   tally_control.is_held = true;
   for (int count = 0; count < 3; ++count) {
     (void)propose(follower(), "peek", {}, Duration::seconds(6));
@@ -496,14 +496,14 @@ TEST_F(Tallies, a_write_waits_for_only_one_of_many_slow_speculative_commands) {
   EXPECT_FALSE(node(follower()).request_timeout().has_value());
 }
 
-TEST_F(Tallies, large_speculative_effects_get_their_own_log_entries) {
+TEST_F(SpeculationTest, large_speculative_effects_get_their_own_log_entries) {
   const Index before = last_index();
   (void)propose(leader(), "huge");
   EXPECT_EQ(await(propose(leader(), "huge")), "4");
   EXPECT_EQ(last_index(), before.next().next());
 }
 
-TEST_F(Tallies, a_retry_with_the_same_idempotency_key_is_not_executed_again) {
+TEST_F(SpeculationTest, a_retry_with_the_same_idempotency_key_is_not_executed_again) {
   const auto key = state::IdempotencyKey::of("once");
   EXPECT_EQ(await(propose(leader(), "double", key)), "2");
   EXPECT_EQ(await(propose(follower(), "double", key)), "2");
@@ -511,7 +511,7 @@ TEST_F(Tallies, a_retry_with_the_same_idempotency_key_is_not_executed_again) {
   EXPECT_EQ(tally_control.tries, 1);
 }
 
-TEST_F(Tallies, the_next_leader_reruns_a_command_if_leadership_changes_during_speculation) {
+TEST_F(SpeculationTest, the_next_leader_reruns_a_command_if_leadership_changes_during_speculation) {
   const NodeId old = leader();
   Heard doubled = hold(old, "double");
   isolate(old);
@@ -521,7 +521,8 @@ TEST_F(Tallies, the_next_leader_reruns_a_command_if_leadership_changes_during_sp
   EXPECT_EQ(await(doubled), "2");
 }
 
-TEST_F(Tallies, the_original_command_is_rerun_if_the_entry_with_its_effects_is_overwritten) {
+TEST_F(SpeculationTest,
+       the_original_command_is_rerun_if_the_entry_with_its_effects_is_overwritten) {
   const NodeId old = leader();
   isolate(old);
   Heard doubled = propose(old, "double");
@@ -534,7 +535,7 @@ TEST_F(Tallies, the_original_command_is_rerun_if_the_entry_with_its_effects_is_o
 
 // ---- retries ------------------------------------------------------------------------------------
 
-TEST_F(Tallies, a_command_that_a_dead_leader_has_committed_counts_once) {
+TEST_F(SpeculationTest, a_command_that_a_dead_leader_has_committed_counts_once) {
   Heard slow = hold(follower(), "long");
   all_.end(leader(), sim::Cluster::CrashKind::kKill);
   tally_control.is_held = false;
@@ -542,7 +543,7 @@ TEST_F(Tallies, a_command_that_a_dead_leader_has_committed_counts_once) {
   EXPECT_EQ(await(query(leader())), "2");
 }
 
-TEST_F(Tallies, commands_at_a_suspended_leader_go_to_the_next_one_and_count_once) {
+TEST_F(SpeculationTest, commands_at_a_suspended_leader_go_to_the_next_one_and_count_once) {
   const NodeId old = leader();
   const NodeId entry_node = follower();
   all_.pause(old);
@@ -557,7 +558,8 @@ TEST_F(Tallies, commands_at_a_suspended_leader_go_to_the_next_one_and_count_once
   EXPECT_EQ(await(query(entry_node)), "201");
 }
 
-TEST_F(Tallies, without_a_quorum_a_sent_write_has_an_unknown_outcome_and_an_unsent_one_fails) {
+TEST_F(SpeculationTest,
+       without_a_quorum_a_sent_write_has_an_unknown_outcome_and_an_unsent_one_fails) {
   const NodeId entry_node = follower();
   Heard sent = propose(entry_node, "add", {}, Duration::seconds(2));
   all_.pause(leader());
@@ -566,7 +568,7 @@ TEST_F(Tallies, without_a_quorum_a_sent_write_has_an_unknown_outcome_and_an_unse
   EXPECT_EQ(await(propose(entry_node, "add", {}, Duration::seconds(2))), "unavailable");
 }
 
-TEST_F(Tallies, a_speculative_command_is_abandoned_after_a_second_leader_change) {
+TEST_F(SpeculationTest, a_speculative_command_is_abandoned_after_a_second_leader_change) {
   const NodeId entry_node = follower();
   Heard fatal = hold(entry_node, "double");
   all_.network().flap(entry_node, leader());

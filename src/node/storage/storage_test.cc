@@ -8,7 +8,7 @@
 namespace quorate::node {
 namespace {
 
-TEST_F(OnePart, the_identity_is_durable_and_belongs_to_one_node) {
+TEST_F(ComponentTest, the_identity_is_durable_and_belongs_to_one_node) {
   Storage first(own_disk_, context_);
   ASSERT_TRUE(first.open_identity().ok());
   ASSERT_TRUE(first.set_suspects(std::vector{GroupId(2), GroupId(1)}, true).ok());
@@ -19,7 +19,7 @@ TEST_F(OnePart, the_identity_is_durable_and_belongs_to_one_node) {
   EXPECT_EQ(Storage(own_disk_, context_).open_identity().code(), Code::kInvalidArgument);
 }
 
-TEST_F(OnePart, a_later_storage_error_does_not_overwrite_the_first_one) {
+TEST_F(ComponentTest, a_later_storage_error_does_not_overwrite_the_first_one) {
   Storage storage(own_disk_, context_);
   storage.fail(Status(Code::kUnavailable, "first"));
   storage.fail(Status(Code::kUnavailable, "second"));

@@ -13,10 +13,10 @@
 namespace quorate::server {
 namespace {
 
-class Files : public ::testing::Test {
+class StartupFilesTest : public ::testing::Test {
  protected:
   // Tests run in parallel, so each has its own directory.
-  Files() : folder_(::testing::TempDir() + "/quorate-files-XXXXXX") {
+  StartupFilesTest() : folder_(::testing::TempDir() + "/quorate-files-XXXXXX") {
     EXPECT_NE(mkdtemp(folder_.data()), nullptr);
     EXPECT_TRUE(ensure_authority(folder_).ok());
     for (const char* name : {"node-1", "node-2"}) {
@@ -25,7 +25,7 @@ class Files : public ::testing::Test {
     std::ofstream(folder_ + "/token") << std::string(40, 'x') << "\n";
     std::filesystem::permissions(folder_ + "/token", std::filesystem::perms::owner_read);
   }
-  ~Files() override { std::filesystem::remove_all(folder_); }
+  ~StartupFilesTest() override { std::filesystem::remove_all(folder_); }
 
   [[nodiscard]] StartupFiles whole() const {
     return {folder_ + "/new/data", folder_ + "/ca.pem", folder_ + "/node-1.pem",
@@ -35,13 +35,13 @@ class Files : public ::testing::Test {
   std::string folder_;
 };
 
-TEST_F(Files, valid_startup_files_pass_the_check) {
+TEST_F(StartupFilesTest, valid_startup_files_pass_the_check) {
   EXPECT_EQ(check_files(whole()).message(), "");
   EXPECT_TRUE(check_files({.data = folder_}).ok());
   EXPECT_FALSE(std::filesystem::exists(folder_ + "/new")) << "a check makes nothing";
 }
 
-TEST_F(Files, each_invalid_file_is_named_in_the_error) {
+TEST_F(StartupFilesTest, each_invalid_file_is_named_in_the_error) {
   StartupFiles files = whole();
   files.key = folder_ + "/node-2.key";
   EXPECT_NE(check_files(files).message().find("tls: "), std::string::npos);
@@ -56,7 +56,7 @@ TEST_F(Files, each_invalid_file_is_named_in_the_error) {
   EXPECT_NE(check_files(files).message().find("is not a directory"), std::string::npos);
 }
 
-TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {
+TEST_F(StartupFilesTest, a_certificate_of_another_node_or_authority_is_refused) {
   StartupFiles files = whole();
   files.node = NodeId(1001);
   EXPECT_EQ(check_files(files).message(), "") << "a further process of node 1";
@@ -75,7 +75,7 @@ TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {
   EXPECT_NE(check_files(files).message().find("purpose"), std::string::npos);
 }
 
-TEST_F(Files, all_errors_are_reported_together) {
+TEST_F(StartupFilesTest, all_errors_are_reported_together) {
   StartupFiles files = whole();
   files.data = folder_ + "/token";
   files.authority = folder_ + "/none.pem";

@@ -10,9 +10,9 @@ namespace {
 using state::ServiceId;
 
 // A cluster of three nodes with one data group, seen from node 1, which leads the meta group.
-class EventWatchTest : public ::testing::Test {
+class EventDetectorTest : public ::testing::Test {
  protected:
-  EventWatchTest() {
+  EventDetectorTest() {
     status_.node = NodeId(1);
     status_.version = "1.2.3";
     status_.meta_leader = NodeId(1);
@@ -68,12 +68,12 @@ class EventWatchTest : public ::testing::Test {
   Instant now_ = Instant() + Duration::seconds(100);
 };
 
-TEST_F(EventWatchTest, the_first_poll_records_the_node_start_and_the_groups_that_it_leads) {
+TEST_F(EventDetectorTest, the_first_poll_records_the_node_start_and_the_groups_that_it_leads) {
   EXPECT_EQ(update(), (Lines{"Node 1 started: Version 1.2.3", "Node 1 leads group 0"}));
   EXPECT_EQ(update(), Lines());
 }
 
-TEST_F(EventWatchTest, a_new_leader_records_that_it_leads_and_who_led_before) {
+TEST_F(EventDetectorTest, a_new_leader_records_that_it_leads_and_who_led_before) {
   warm_up();
   status_.groups[1].leader = NodeId(1);
   EXPECT_EQ(update(), Lines{"Node 1 leads group 1: Node 2 led it before"});
@@ -81,7 +81,7 @@ TEST_F(EventWatchTest, a_new_leader_records_that_it_leads_and_who_led_before) {
   EXPECT_EQ(update(), Lines()) << "that is for node 3 to record";
 }
 
-TEST_F(EventWatchTest, the_death_of_a_node_and_the_new_leader_of_its_group_are_recorded) {
+TEST_F(EventDetectorTest, the_death_of_a_node_and_the_new_leader_of_its_group_are_recorded) {
   warm_up();
   status_.nodes[1].alive = false;
   status_.groups[1].leader = NodeId(1);
@@ -91,7 +91,7 @@ TEST_F(EventWatchTest, the_death_of_a_node_and_the_new_leader_of_its_group_are_r
   EXPECT_EQ(update(), Lines{"Node 2 responds again"});
 }
 
-TEST_F(EventWatchTest, the_death_of_the_meta_leader_is_recorded_by_its_successor) {
+TEST_F(EventDetectorTest, the_death_of_the_meta_leader_is_recorded_by_its_successor) {
   status_.meta_leader = NodeId(3);
   warm_up();
   status_.nodes[2].alive = false;
@@ -100,7 +100,7 @@ TEST_F(EventWatchTest, the_death_of_the_meta_leader_is_recorded_by_its_successor
   EXPECT_EQ(update(), Lines{"Node 3 does not respond"});
 }
 
-TEST_F(EventWatchTest, an_event_that_the_meta_leader_has_recorded_is_not_recorded_again) {
+TEST_F(EventDetectorTest, an_event_that_the_meta_leader_has_recorded_is_not_recorded_again) {
   status_.meta_leader = NodeId(3);
   warm_up();
   status_.nodes[1].alive = false;
@@ -109,7 +109,7 @@ TEST_F(EventWatchTest, an_event_that_the_meta_leader_has_recorded_is_not_recorde
   EXPECT_EQ(update(), Lines());
 }
 
-TEST_F(EventWatchTest, an_outage_is_recorded_for_a_lost_majority_but_not_for_an_election) {
+TEST_F(EventDetectorTest, an_outage_is_recorded_for_a_lost_majority_but_not_for_an_election) {
   warm_up();
   status_.groups[1].leader = NodeId();
   EXPECT_EQ(update(), Lines());
@@ -120,7 +120,7 @@ TEST_F(EventWatchTest, an_outage_is_recorded_for_a_lost_majority_but_not_for_an_
   EXPECT_EQ(update(), Lines()) << "it is recorded once";
 }
 
-TEST_F(EventWatchTest, a_group_whose_replicas_all_respond_and_elect_nobody_is_reported) {
+TEST_F(EventDetectorTest, a_group_whose_replicas_all_respond_and_elect_nobody_is_reported) {
   warm_up();
   status_.groups[1].leader = NodeId();
   (void)update();
@@ -130,7 +130,7 @@ TEST_F(EventWatchTest, a_group_whose_replicas_all_respond_and_elect_nobody_is_re
                             "or have lost data"});
 }
 
-TEST_F(EventWatchTest, joining_leaving_and_removed_nodes_are_recorded) {
+TEST_F(EventDetectorTest, joining_leaving_and_removed_nodes_are_recorded) {
   warm_up();
   http::NodeStatus joining = status_.nodes[0];
   joining.id = NodeId(4);
@@ -143,7 +143,7 @@ TEST_F(EventWatchTest, joining_leaving_and_removed_nodes_are_recorded) {
   EXPECT_EQ(update(), Lines{"Node 4 was removed"});
 }
 
-TEST_F(EventWatchTest, a_node_that_falls_behind_and_catches_up_is_recorded) {
+TEST_F(EventDetectorTest, a_node_that_falls_behind_and_catches_up_is_recorded) {
   warm_up();
   lags_[NodeId(3)] = Duration::millis(400);
   EXPECT_EQ(update(), Lines());
@@ -154,7 +154,7 @@ TEST_F(EventWatchTest, a_node_that_falls_behind_and_catches_up_is_recorded) {
   EXPECT_EQ(update(), Lines{"Node 3 has caught up: It was behind for 3.8 s"});
 }
 
-TEST_F(EventWatchTest, deadlocks_and_dead_letters_are_counted_from_the_start_of_leadership) {
+TEST_F(EventDetectorTest, deadlocks_and_dead_letters_are_counted_from_the_start_of_leadership) {
   warm_up();
   set(ServiceId::kLock, 7, {{"", 7, "a waits for x of b, b waits for y of a"}});
   set(ServiceId::kQueue, 5, {{"mails", 5, "Delivered too often"}});
@@ -173,7 +173,7 @@ TEST_F(EventWatchTest, deadlocks_and_dead_letters_are_counted_from_the_start_of_
   EXPECT_EQ(update(), Lines{"2 dead messages in mails: Delivered too often"});
 }
 
-TEST_F(EventWatchTest, a_failed_job_is_recorded_once) {
+TEST_F(EventDetectorTest, a_failed_job_is_recorded_once) {
   set(ServiceId::kStream, 1, {{"old", 1, "failed under another leader"}});
   warm_up();
   set(ServiceId::kStream, 2, {{"old", 1, ""}, {"clicks", 1, "no such column: pge"}});

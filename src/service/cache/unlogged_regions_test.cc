@@ -15,9 +15,9 @@
 namespace quorate::service::cache {
 namespace {
 
-class AtHome : public ::testing::Test {
+class UnloggedRegionsTest : public ::testing::Test {
  protected:
-  AtHome() {
+  UnloggedRegionsTest() {
     far.set_front(front);
     far.set_backing(BackingKind::kRedis, redis);
     caches.set_front(front);
@@ -99,7 +99,7 @@ class AtHome : public ::testing::Test {
   LoadAttemptId number;
 };
 
-TEST_F(AtHome, a_partly_written_batch_is_not_reported_as_refused) {
+TEST_F(UnloggedRegionsTest, a_partly_written_batch_is_not_reported_as_refused) {
   const auto put_many = [this] {
     return ask(PutMany{"redis", {{"a", "1", {}}, {"b", "2", {}}}},
                [](const CountResult& counted) { return std::to_string(counted.count); });
@@ -113,7 +113,7 @@ TEST_F(AtHome, a_partly_written_batch_is_not_reported_as_refused) {
 }
 
 // A short request can name a large value thousands of times.
-TEST_F(AtHome, a_multi_key_get_is_refused_if_its_response_would_be_too_large) {
+TEST_F(UnloggedRegionsTest, a_multi_key_get_is_refused_if_its_response_would_be_too_large) {
   const auto get_many = [this](std::string_view region, size_t times) {
     return ask(GetMany{region, std::vector<std::string_view>(times, "k")},
                [](const EntryList& entries) { return std::to_string(entries.entries.size()); });
@@ -126,7 +126,7 @@ TEST_F(AtHome, a_multi_key_get_is_refused_if_its_response_would_be_too_large) {
   }
 }
 
-TEST_F(AtHome, all_operations_behave_the_same_in_each_kind_of_cache_region) {
+TEST_F(UnloggedRegionsTest, all_operations_behave_the_same_in_each_kind_of_cache_region) {
   for (const char* const region : {"plain", "redis", "later"}) {
     SCOPED_TRACE(region);
     EXPECT_EQ(get(region), "not_found");
@@ -154,7 +154,7 @@ TEST_F(AtHome, all_operations_behave_the_same_in_each_kind_of_cache_region) {
   }
 }
 
-TEST_F(AtHome, batch_and_prefix_operations_work) {
+TEST_F(UnloggedRegionsTest, batch_and_prefix_operations_work) {
   for (const char* const region : {"plain", "redis", "later"}) {
     const auto count = [](const CountResult& counted) { return std::to_string(counted.count); };
     EXPECT_EQ(ask(PutMany{region, {{"a1", "1", {}}, {"a2", "2", {}}, {"b", "3", {}}}}, count), "3");
@@ -177,7 +177,7 @@ TEST_F(AtHome, batch_and_prefix_operations_work) {
 }
 
 // A client loses the response, and retries its request after others have written.
-TEST_F(AtHome, a_write_with_an_idempotency_key_is_done_once) {
+TEST_F(UnloggedRegionsTest, a_write_with_an_idempotency_key_is_done_once) {
   CallOptions first;
   CallOptions again;
   int keys = 0;
@@ -219,7 +219,7 @@ TEST_F(AtHome, a_write_with_an_idempotency_key_is_done_once) {
   }
 }
 
-TEST_F(AtHome, a_failed_write_can_be_retried_with_the_same_idempotency_key) {
+TEST_F(UnloggedRegionsTest, a_failed_write_can_be_retried_with_the_same_idempotency_key) {
   const CallOptions options{.key = IdempotencyKey::of("first")};
   const auto stored = [](const PutResult&) { return std::string("stored"); };
   redis.is_gone = true;
@@ -229,7 +229,7 @@ TEST_F(AtHome, a_failed_write_can_be_retried_with_the_same_idempotency_key) {
   EXPECT_EQ(get("redis"), "1");
 }
 
-TEST_F(AtHome, idempotency_keys_are_remembered_for_ten_minutes) {
+TEST_F(UnloggedRegionsTest, idempotency_keys_are_remembered_for_ten_minutes) {
   const CallOptions options{.key = IdempotencyKey::of("first")};
   const auto stored = [](const PutResult&) { return std::string("stored"); };
   const Put write{"plain", "k", "1"};
@@ -243,7 +243,7 @@ TEST_F(AtHome, idempotency_keys_are_remembered_for_ten_minutes) {
   EXPECT_EQ(get("plain"), "1");
 }
 
-TEST_F(AtHome, a_new_leader_refuses_a_retry_that_its_predecessor_may_have_applied) {
+TEST_F(UnloggedRegionsTest, a_new_leader_refuses_a_retry_that_its_predecessor_may_have_applied) {
   const auto stored = [](const PutResult&) { return std::string("stored"); };
   for (const char* const region : {"plain", "redis", "later"}) {
     SCOPED_TRACE(region);
@@ -260,7 +260,7 @@ TEST_F(AtHome, a_new_leader_refuses_a_retry_that_its_predecessor_may_have_applie
   }
 }
 
-TEST_F(AtHome, a_new_leader_starts_empty_if_there_is_no_backing_store) {
+TEST_F(UnloggedRegionsTest, a_new_leader_starts_empty_if_there_is_no_backing_store) {
   EXPECT_EQ(put("plain", "1"), "stored");
   EXPECT_EQ(put("redis", "1"), "stored");
   front.elect();
@@ -268,7 +268,7 @@ TEST_F(AtHome, a_new_leader_starts_empty_if_there_is_no_backing_store) {
   EXPECT_EQ(get("redis"), "1");
 }
 
-TEST_F(AtHome, an_outage_of_the_backing_store_fails_only_misses_and_writes) {
+TEST_F(UnloggedRegionsTest, an_outage_of_the_backing_store_fails_only_misses_and_writes) {
   EXPECT_EQ(put("redis", "1"), "stored");
   EXPECT_EQ(put("redis", "2", "other"), "stored");
   redis.is_down = true;
@@ -283,14 +283,14 @@ TEST_F(AtHome, an_outage_of_the_backing_store_fails_only_misses_and_writes) {
   EXPECT_EQ(get("redis", "none"), "not_found");
 }
 
-TEST_F(AtHome, a_value_is_loaded_from_the_store_once) {
+TEST_F(UnloggedRegionsTest, a_value_is_loaded_from_the_store_once) {
   redis.values["k"] = "from elsewhere";
   EXPECT_EQ(get("redis"), "from elsewhere");
   EXPECT_EQ(get("redis"), "from elsewhere");
   EXPECT_EQ(redis.loads, 1);
 }
 
-TEST_F(AtHome, reads_wait_while_the_store_is_written) {
+TEST_F(UnloggedRegionsTest, reads_wait_while_the_store_is_written) {
   EXPECT_EQ(put("redis", "1"), "stored");
   redis.holds = true;
   std::string written;
@@ -309,7 +309,7 @@ TEST_F(AtHome, reads_wait_while_the_store_is_written) {
 }
 
 // A node starts a write to the store, is suspended until its claim has expired, and then resumes.
-TEST_F(AtHome, a_delayed_write_to_the_backing_store_changes_nothing) {
+TEST_F(UnloggedRegionsTest, a_delayed_write_to_the_backing_store_changes_nothing) {
   redis.holds = true;
   std::string first;
   caches.call(Put{"redis", "k", "old"}, {},
@@ -328,7 +328,7 @@ TEST_F(AtHome, a_delayed_write_to_the_backing_store_changes_nothing) {
 }
 
 // Two nodes access different keys, and the later access reaches the store first.
-TEST_F(AtHome, a_backing_store_access_that_was_overtaken_is_retried) {
+TEST_F(UnloggedRegionsTest, a_backing_store_access_that_was_overtaken_is_retried) {
   redis.has_one_fence = true;
   redis.holds = true;
   std::string first;
@@ -352,7 +352,7 @@ TEST_F(AtHome, a_backing_store_access_that_was_overtaken_is_retried) {
   EXPECT_EQ(get("redis", "none"), "unavailable");
 }
 
-TEST_F(AtHome, a_stopping_node_flushes_dirty_values_at_once_and_reports_completion) {
+TEST_F(UnloggedRegionsTest, a_stopping_node_flushes_dirty_values_at_once_and_reports_completion) {
   size_t wakes = 0;
   caches.on_wait([&wakes] { ++wakes; });
   EXPECT_EQ(put("later", "v"), "stored");
@@ -368,7 +368,7 @@ TEST_F(AtHome, a_stopping_node_flushes_dirty_values_at_once_and_reports_completi
   caches.on_wait([] {});
 }
 
-TEST_F(AtHome, concurrent_writes_to_a_slow_backing_store_are_limited) {
+TEST_F(UnloggedRegionsTest, concurrent_writes_to_a_slow_backing_store_are_limited) {
   ASSERT_EQ(configure({.region = "slow",
                        .backing = BackingKind::kRedis,
                        .redis = kServer,
@@ -389,7 +389,7 @@ TEST_F(AtHome, concurrent_writes_to_a_slow_backing_store_are_limited) {
   EXPECT_TRUE(caches.is_saved());
 }
 
-TEST_F(AtHome, info_has_the_settings_and_the_usage_of_each_node) {
+TEST_F(UnloggedRegionsTest, info_has_the_settings_and_the_usage_of_each_node) {
   const auto shown = [](const RegionInfo& info) {
     return std::to_string(info.write_back.millis()) + " ms, " + std::to_string(info.nodes.size());
   };
@@ -398,7 +398,7 @@ TEST_F(AtHome, info_has_the_settings_and_the_usage_of_each_node) {
   EXPECT_EQ(ask(Info{"plain"}, shown), "0 ms, 2");
 }
 
-TEST_F(AtHome, write_back_saves_after_its_delay) {
+TEST_F(UnloggedRegionsTest, write_back_saves_after_its_delay) {
   EXPECT_EQ(put("later", "1"), "stored");
   const size_t before = cluster.proposals;
   EXPECT_EQ(put("later", "2"), "stored");
@@ -414,7 +414,7 @@ TEST_F(AtHome, write_back_saves_after_its_delay) {
   EXPECT_EQ(get("later"), "not_found");
 }
 
-TEST_F(AtHome, a_leader_that_steps_down_flushes_its_dirty_values) {
+TEST_F(UnloggedRegionsTest, a_leader_that_steps_down_flushes_its_dirty_values) {
   EXPECT_EQ(put("later", "1"), "stored");
   front.elect();
   caches.poll(polled);
@@ -423,7 +423,7 @@ TEST_F(AtHome, a_leader_that_steps_down_flushes_its_dirty_values) {
 
 // The old leader was partitioned, and returns after the new one has served reads without its
 // writes.
-TEST_F(AtHome, a_value_that_was_reported_as_lost_does_not_reappear) {
+TEST_F(UnloggedRegionsTest, a_value_that_was_reported_as_lost_does_not_reappear) {
   EXPECT_EQ(put("later", "1"), "stored");
   front.elect();
   EXPECT_EQ(get("later"), "not_found");
@@ -434,7 +434,7 @@ TEST_F(AtHome, a_value_that_was_reported_as_lost_does_not_reappear) {
   EXPECT_EQ(front.store().lost_writes(), 1u);
 }
 
-TEST_F(AtHome, removing_a_region_flushes_its_dirty_values_first_and_none_afterwards) {
+TEST_F(UnloggedRegionsTest, removing_a_region_flushes_its_dirty_values_first_and_none_afterwards) {
   EXPECT_EQ(put("later", "old"), "stored");
   EXPECT_EQ(drop("later"), "removed");
   EXPECT_EQ(get("later"), "old");
@@ -443,7 +443,7 @@ TEST_F(AtHome, removing_a_region_flushes_its_dirty_values_first_and_none_afterwa
   EXPECT_EQ(get("later"), "new");
 }
 
-TEST_F(AtHome, values_are_dropped_with_the_settings_of_their_region) {
+TEST_F(UnloggedRegionsTest, values_are_dropped_with_the_settings_of_their_region) {
   EXPECT_EQ(put("plain", "old"), "stored");
   EXPECT_EQ(drop("plain"), "removed");
   EXPECT_EQ(put("plain", "new"), "stored");
@@ -451,7 +451,7 @@ TEST_F(AtHome, values_are_dropped_with_the_settings_of_their_region) {
   EXPECT_EQ(get("plain"), "not_found");
 }
 
-TEST_F(AtHome, a_node_with_outdated_settings_is_refused_once_and_then_refreshes_them) {
+TEST_F(UnloggedRegionsTest, a_node_with_outdated_settings_is_refused_once_and_then_refreshes_them) {
   const std::vector<std::function<std::string()>> requests = {
       [this] { return get("moved"); }, [this] { return put("moved", "new"); },
       [this] { return load("moved"); },
@@ -480,7 +480,7 @@ TEST_F(AtHome, a_node_with_outdated_settings_is_refused_once_and_then_refreshes_
   }
 }
 
-TEST_F(AtHome, any_node_completes_an_interrupted_change_of_settings) {
+TEST_F(UnloggedRegionsTest, any_node_completes_an_interrupted_change_of_settings) {
   const Status down(Code::kUnavailable, "down");
   for (uint32_t group = 1; group <= kv::kGroups; ++group) {
     cluster.injected_error[GroupId(group)] = down;
@@ -497,7 +497,8 @@ TEST_F(AtHome, any_node_completes_an_interrupted_change_of_settings) {
   EXPECT_EQ(get("plain"), "in the log");
 }
 
-TEST_F(AtHome, a_failing_write_back_is_reported_and_new_writes_are_refused_until_it_succeeds) {
+TEST_F(UnloggedRegionsTest,
+       a_failing_write_back_is_reported_and_new_writes_are_refused_until_it_succeeds) {
   kv::Keyspaces keyspaces(caches.keys(), cluster);
   const auto set_quota = [&keyspaces](uint64_t bytes) {
     keyspaces.change("later", {.bytes_max = bytes},
@@ -515,7 +516,7 @@ TEST_F(AtHome, a_failing_write_back_is_reported_and_new_writes_are_refused_until
   EXPECT_EQ(front.store().lost_writes(), 0u);
 }
 
-TEST_F(AtHome, a_region_whose_values_cannot_be_saved_is_removed_only_by_force) {
+TEST_F(UnloggedRegionsTest, a_region_whose_values_cannot_be_saved_is_removed_only_by_force) {
   EXPECT_EQ(configure({.region = "both",
                        .backing = BackingKind::kRedis,
                        .redis = kServer,
@@ -529,7 +530,8 @@ TEST_F(AtHome, a_region_whose_values_cannot_be_saved_is_removed_only_by_force) {
   EXPECT_FALSE(front.store().has_unsaved());
 }
 
-TEST_F(AtHome, clients_cannot_use_the_fencing_tokens_or_drop_the_keyspace_of_a_write_back_cache) {
+TEST_F(UnloggedRegionsTest,
+       clients_cannot_use_the_fencing_tokens_or_drop_the_keyspace_of_a_write_back_cache) {
   Status status;
   caches.keys().write(kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
                       [&](const Result<kv::PutResult>& written, const AnswerOrigin&) {
@@ -541,19 +543,19 @@ TEST_F(AtHome, clients_cannot_use_the_fencing_tokens_or_drop_the_keyspace_of_a_w
   EXPECT_EQ(status.code(), Code::kPreconditionFailed);
 }
 
-TEST_F(AtHome, a_caller_that_may_only_write_cannot_read_by_loading) {
+TEST_F(UnloggedRegionsTest, a_caller_that_may_only_write_cannot_read_by_loading) {
   const Caller writer("ada", {{.every_scope = true, .prefix = "", .rights = rights::kWrite}});
   EXPECT_EQ(put("plain", "secret"), "stored");
   const auto show = [](const LoadResult& loaded) { return std::string(loaded.value); };
   EXPECT_EQ(ask(Load{"plain", "k"}, show, {.caller = &writer}), "permission_denied");
 }
 
-TEST_F(AtHome, the_password_of_a_backing_server_may_change_but_not_its_address) {
+TEST_F(UnloggedRegionsTest, the_password_of_a_backing_server_may_change_but_not_its_address) {
   EXPECT_EQ(configure({.region = "redis", .redis = "redis://:secret@localhost"}), "changed");
   EXPECT_EQ(configure({.region = "redis", .redis = "redis://localhost/1"}), "precondition_failed");
 }
 
-TEST_F(AtHome, invalid_settings_are_refused) {
+TEST_F(UnloggedRegionsTest, invalid_settings_are_refused) {
   EXPECT_EQ(configure({.region = "x", .backing = BackingKind::kRedis}), "invalid_argument");
   EXPECT_EQ(configure({.region = "x", .redis = kServer}), "invalid_argument");
   EXPECT_EQ(
@@ -565,7 +567,7 @@ TEST_F(AtHome, invalid_settings_are_refused) {
   EXPECT_EQ(configure({.region = "later", .write_back = Duration()}), "precondition_failed");
 }
 
-TEST_F(AtHome, a_caller_needs_the_rights_over_the_keys) {
+TEST_F(UnloggedRegionsTest, a_caller_needs_the_rights_over_the_keys) {
   EXPECT_EQ(configure({.region = "default", .backing = BackingKind::kNone}), "created");
   const Caller reader("ada", {{.prefix = "a", .rights = rights::kRead}});
   const auto code_of = [&](const auto& verb) {

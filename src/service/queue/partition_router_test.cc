@@ -85,7 +85,7 @@ class ManyGroups final : public Proposer, public AnswerSink {
   std::string answer_;
 };
 
-class QueueSpreadTest : public ::testing::Test {
+class PartitionRouterTest : public ::testing::Test {
  protected:
   template <class V>
   Result<typename V::Answer> call(const V& verb, const CallOptions& options = {}) {
@@ -116,7 +116,7 @@ class QueueSpreadTest : public ::testing::Test {
   Api<State> api{groups};
 };
 
-TEST_F(QueueSpreadTest, a_node_that_is_cut_off_does_not_report_that_the_partitions_are_empty) {
+TEST_F(PartitionRouterTest, a_node_that_is_cut_off_does_not_report_that_the_partitions_are_empty) {
   make();
   EXPECT_TRUE(consume_now(1).empty());
   for (uint32_t group = 1; group <= groups.groups(); ++group) {
@@ -133,7 +133,7 @@ TEST_F(QueueSpreadTest, a_node_that_is_cut_off_does_not_report_that_the_partitio
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
-TEST_F(QueueSpreadTest, a_retried_produce_is_deduplicated_despite_a_stale_partition_count) {
+TEST_F(PartitionRouterTest, a_retried_produce_is_deduplicated_despite_a_stale_partition_count) {
   groups.reads_here = false;
   Api<State> lagging(groups);
   (void)lagging.call(Produce{"q", {{.body = "learns of one partition"}}}, {},
@@ -162,7 +162,7 @@ TEST_F(QueueSpreadTest, a_retried_produce_is_deduplicated_despite_a_stale_partit
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 5u);
 }
 
-TEST_F(QueueSpreadTest, a_node_that_lags_does_not_show_one_partition_as_the_whole_queue) {
+TEST_F(PartitionRouterTest, a_node_that_lags_does_not_show_one_partition_as_the_whole_queue) {
   groups.reads_here = false;
   const auto lags = [this](const auto& query, const auto& check) {
     Api<State> lagging(groups);
@@ -182,7 +182,7 @@ TEST_F(QueueSpreadTest, a_node_that_lags_does_not_show_one_partition_as_the_whol
        [](const PartitionList& places) { EXPECT_EQ(places.partitions.size(), 3u); });
 }
 
-TEST_F(QueueSpreadTest, the_partitions_share_the_size_limit_of_a_peek) {
+TEST_F(PartitionRouterTest, the_partitions_share_the_size_limit_of_a_peek) {
   make();
   const std::string body(200'000, 'x');
   for (int each = 0; each < 90; ++each) {
@@ -200,7 +200,7 @@ TEST_F(QueueSpreadTest, the_partitions_share_the_size_limit_of_a_peek) {
   EXPECT_EQ(seen, 90u);
 }
 
-TEST_F(QueueSpreadTest, messages_of_a_key_stay_in_order_and_all_are_delivered) {
+TEST_F(PartitionRouterTest, messages_of_a_key_stay_in_order_and_all_are_delivered) {
   make();
   Produce produce{"q", {}};
   std::vector<std::string> keys;
@@ -234,7 +234,7 @@ TEST_F(QueueSpreadTest, messages_of_a_key_stay_in_order_and_all_are_delivered) {
   EXPECT_EQ(bodies, (std::map<std::string, int>{{"1", 20}, {"2", 20}, {"3", 20}}));
 }
 
-TEST_F(QueueSpreadTest, the_sequence_numbers_of_a_writer_are_deduplicated_in_its_partition) {
+TEST_F(PartitionRouterTest, the_sequence_numbers_of_a_writer_are_deduplicated_in_its_partition) {
   make();
   const std::vector<std::string> writers = {"a", "b", "c", "d", "e", "f", "g", "h"};
   std::set<uint64_t> partitions;
@@ -254,7 +254,7 @@ TEST_F(QueueSpreadTest, the_sequence_numbers_of_a_writer_are_deduplicated_in_its
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 3 * writers.size());
 }
 
-TEST_F(QueueSpreadTest, one_call_acknowledges_receipts_of_several_partitions) {
+TEST_F(PartitionRouterTest, one_call_acknowledges_receipts_of_several_partitions) {
   make();
   for (int at = 0; at < 6; ++at) {
     ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());  // round-robin over the partitions
@@ -275,7 +275,7 @@ TEST_F(QueueSpreadTest, one_call_acknowledges_receipts_of_several_partitions) {
 
 // Regression test: requests got the queue's default lease, and returned messages were redelivered
 // without their delay.
-TEST_F(QueueSpreadTest, the_lease_and_delay_of_a_request_apply_in_every_partition) {
+TEST_F(PartitionRouterTest, the_lease_and_delay_of_a_request_apply_in_every_partition) {
   make();
   ASSERT_TRUE(call(Produce{"q", {{.body = "a", .key = "a"}, {.body = "b", .key = "b"}}}).ok());
   std::vector<Receipt> receipts;
@@ -300,7 +300,7 @@ TEST_F(QueueSpreadTest, the_lease_and_delay_of_a_request_apply_in_every_partitio
   }
 }
 
-TEST_F(QueueSpreadTest, a_message_in_any_partition_wakes_a_waiting_consumer_without_polling) {
+TEST_F(PartitionRouterTest, a_message_in_any_partition_wakes_a_waiting_consumer_without_polling) {
   make();
   std::string heard;
   const Instant until = Instant::from_nanos(1'000'000'000);
@@ -333,7 +333,7 @@ TEST_F(QueueSpreadTest, a_message_in_any_partition_wakes_a_waiting_consumer_with
 }
 
 // Each partition has one message, and one partition's group has no leader.
-TEST_F(QueueSpreadTest, a_leaderless_group_does_not_block_the_other_partitions) {
+TEST_F(PartitionRouterTest, a_leaderless_group_does_not_block_the_other_partitions) {
   make();
   for (int at = 0; at < 3; ++at) {
     ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());
@@ -365,7 +365,7 @@ TEST_F(QueueSpreadTest, a_leaderless_group_does_not_block_the_other_partitions) 
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
-TEST_F(QueueSpreadTest, a_request_that_may_have_been_applied_is_never_reported_as_refused) {
+TEST_F(PartitionRouterTest, a_request_that_may_have_been_applied_is_never_reported_as_refused) {
   make();
   Produce produce{"q", {}};
   const std::vector<std::string> keys = {"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"};
@@ -384,7 +384,7 @@ TEST_F(QueueSpreadTest, a_request_that_may_have_been_applied_is_never_reported_a
   EXPECT_EQ(call(produce).status().code(), Code::kUnknownOutcome) << "the others have their share";
 }
 
-TEST_F(QueueSpreadTest, producing_to_two_queues_alternately_fills_their_partitions_evenly) {
+TEST_F(PartitionRouterTest, producing_to_two_queues_alternately_fills_their_partitions_evenly) {
   make();
   ASSERT_TRUE(call(Configure{.queue = "p", .partitions = 2}).ok());
   for (int at = 0; at < 6; ++at) {
@@ -399,12 +399,12 @@ TEST_F(QueueSpreadTest, producing_to_two_queues_alternately_fills_their_partitio
   }
 }
 
-TEST_F(QueueSpreadTest, an_empty_restore_gets_a_response) {
+TEST_F(PartitionRouterTest, an_empty_restore_gets_a_response) {
   make();
   EXPECT_EQ(call(Restore{.queue = "q"})->count, 0u);
 }
 
-TEST_F(QueueSpreadTest, the_number_of_partitions_is_chosen_while_the_queue_is_empty) {
+TEST_F(PartitionRouterTest, the_number_of_partitions_is_chosen_while_the_queue_is_empty) {
   ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());
   EXPECT_EQ(call(Configure{.queue = "q", .partitions = 3}).status().code(),
             Code::kPreconditionFailed);
@@ -425,7 +425,7 @@ TEST_F(QueueSpreadTest, the_number_of_partitions_is_chosen_while_the_queue_is_em
   EXPECT_NE(places->partitions[0].group, places->partitions[1].group);
 }
 
-TEST_F(QueueSpreadTest, a_removed_queue_is_gone_from_all_groups) {
+TEST_F(PartitionRouterTest, a_removed_queue_is_gone_from_all_groups) {
   make();
   ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());
   EXPECT_EQ(call(Drop{"q"}).status().code(), Code::kPreconditionFailed);
@@ -437,7 +437,7 @@ TEST_F(QueueSpreadTest, a_removed_queue_is_gone_from_all_groups) {
   EXPECT_EQ(call(Info{"q"})->settings.partitions, 1u);
 }
 
-TEST_F(QueueSpreadTest, a_removal_that_failed_halfway_can_be_undone_or_repeated) {
+TEST_F(PartitionRouterTest, a_removal_that_failed_halfway_can_be_undone_or_repeated) {
   make();
   for (const bool is_undone : {true, false}) {
     groups.failing[group_of(1)] = Status(Code::kTimeout, "no leader");
@@ -468,7 +468,7 @@ TEST(QueuePartition, a_refused_reconfiguration_does_not_cancel_a_pending_queue_d
 }
 
 // A message arrives between the check of the queue and its removal.
-TEST_F(QueueSpreadTest, a_queue_deletion_that_fails_halfway_keeps_the_deduplication_ids) {
+TEST_F(PartitionRouterTest, a_queue_deletion_that_fails_halfway_keeps_the_deduplication_ids) {
   make();
   std::vector<std::string> ids;
   Produce produce{"q", {}};
@@ -494,7 +494,7 @@ TEST_F(QueueSpreadTest, a_queue_deletion_that_fails_halfway_keeps_the_deduplicat
   }
 }
 
-TEST_F(QueueSpreadTest, a_waiting_consumer_detects_repartitioning_at_once) {
+TEST_F(PartitionRouterTest, a_waiting_consumer_detects_repartitioning_at_once) {
   std::string heard;
   const Instant until = Instant::from_nanos(1'000'000'000);
   for (const uint64_t partitions : {3, 1, 2}) {
@@ -522,7 +522,7 @@ TEST_F(QueueSpreadTest, a_waiting_consumer_detects_repartitioning_at_once) {
   }
 }
 
-TEST_F(QueueSpreadTest, one_of_two_concurrent_requests_for_different_partition_counts_fails) {
+TEST_F(PartitionRouterTest, one_of_two_concurrent_requests_for_different_partition_counts_fails) {
   groups.reads_here = false;
   Api<State> elsewhere{groups};
   (void)elsewhere.call(Info{"q"}, {}, [](const Result<QueueDetails>&, const AnswerOrigin&) {});
@@ -537,7 +537,7 @@ TEST_F(QueueSpreadTest, one_of_two_concurrent_requests_for_different_partition_c
 }
 
 // This node has no replica, so it queries each queue's partitions once and caches the result.
-TEST_F(QueueSpreadTest, a_node_without_a_replica_learns_the_partition_count_from_refusals) {
+TEST_F(PartitionRouterTest, a_node_without_a_replica_learns_the_partition_count_from_refusals) {
   make();
   groups.reads_here = false;
   Api<State> elsewhere{groups};
@@ -560,7 +560,7 @@ TEST_F(QueueSpreadTest, a_node_without_a_replica_learns_the_partition_count_from
 
 // The node wrongly assumes one partition, so its command is rejected. That rejection must not be
 // stored under the idempotency key.
-TEST_F(QueueSpreadTest, a_request_with_a_stale_partition_count_can_reuse_its_idempotency_key) {
+TEST_F(PartitionRouterTest, a_request_with_a_stale_partition_count_can_reuse_its_idempotency_key) {
   groups.reads_here = false;
   Api<State> elsewhere{groups};
   const auto send = [&elsewhere](const CallOptions& options) {
@@ -582,7 +582,7 @@ TEST_F(QueueSpreadTest, a_request_with_a_stale_partition_count_can_reuse_its_ide
 }
 
 // A retried request carries its age in the last bytes of its idempotency key.
-TEST_F(QueueSpreadTest, a_late_retry_of_a_produce_returns_the_original_message_ids) {
+TEST_F(PartitionRouterTest, a_late_retry_of_a_produce_returns_the_original_message_ids) {
   make();
   const Produce produce{"q", {{.body = "x", .key = "a"}, {.body = "y"}}};
   for (int request = 0; request < 20; ++request) {
@@ -599,7 +599,7 @@ TEST_F(QueueSpreadTest, a_late_retry_of_a_produce_returns_the_original_message_i
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 40u);
 }
 
-TEST_F(QueueSpreadTest, a_consumer_of_a_node_without_a_replica_finds_all_partitions) {
+TEST_F(PartitionRouterTest, a_consumer_of_a_node_without_a_replica_finds_all_partitions) {
   make();
   for (int at = 0; at < 3; ++at) {
     ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());
@@ -618,7 +618,7 @@ TEST_F(QueueSpreadTest, a_consumer_of_a_node_without_a_replica_finds_all_partiti
   EXPECT_EQ(heard, 2u);
 }
 
-TEST_F(QueueSpreadTest, a_fence_on_a_partitioned_queue_is_refused_even_by_an_outdated_node) {
+TEST_F(PartitionRouterTest, a_fence_on_a_partitioned_queue_is_refused_even_by_an_outdated_node) {
   groups.reads_here = false;
   Api<State> elsewhere{groups};
   ASSERT_TRUE(call(Configure{.queue = "q"}).ok());

@@ -13,9 +13,9 @@ namespace {
 
 constexpr Duration kStep = Duration::seconds(1);
 
-class Reports : public ::testing::Test {
+class JobReportTest : public ::testing::Test {
  protected:
-  Reports() {
+  JobReportTest() {
     (void)apply(Submit{.job = "j", .script = "x"});
     (void)apply(LeaseJobs{.worker = "w"});
   }
@@ -41,7 +41,7 @@ class Reports : public ::testing::Test {
   uint64_t checkpoint_ = 0;
 };
 
-TEST_F(Reports, step_and_partition_statistics_are_kept_until_the_next_report) {
+TEST_F(JobReportTest, step_and_partition_statistics_are_kept_until_the_next_report) {
   (void)complete({.steps = {{"visits", {}, 100, {30, 40}},
                             {"group by page", {0, 7}, 90, {5, 101}, "home", 31}},
                   .partitions = {{"visits/3", 17, 12}, {"visits/1"}}});
@@ -56,7 +56,7 @@ TEST_F(Reports, step_and_partition_statistics_are_kept_until_the_next_report) {
   state_.check_invariants();
 }
 
-TEST_F(Reports, each_checkpoint_reports_the_duration_of_the_previous_one) {
+TEST_F(JobReportTest, each_checkpoint_reports_the_duration_of_the_previous_one) {
   (void)complete({.bytes = 5});
   (void)complete({.bytes = 2, .load = {.checkpoint_time = kStep}, .changes = true});
   const std::vector<JobReport::CheckpointSummary> expected = {
@@ -69,14 +69,14 @@ TEST_F(Reports, each_checkpoint_reports_the_duration_of_the_previous_one) {
   EXPECT_EQ(report().checkpoints.back().number, 52u);
 }
 
-TEST_F(Reports, a_new_job_with_the_same_name_starts_without_reports) {
+TEST_F(JobReportTest, a_new_job_with_the_same_name_starts_without_reports) {
   (void)complete({.steps = {{"visits", {}, 100}}});
   (void)apply(Cancel{.job = "j"});
   (void)apply(Submit{.job = "j", .script = "y"});
   EXPECT_EQ(report(), JobReport());
 }
 
-TEST_F(Reports, operator_metrics_without_a_name_or_with_oversized_lists_are_refused) {
+TEST_F(JobReportTest, operator_metrics_without_a_name_or_with_oversized_lists_are_refused) {
   const auto code_of = [](const JobReport::StepReport& step) {
     return check(CommitCheckpoint{
                      .worker = "w", .job = "j", .token = Token(2), .number = 1, .steps = {step}})
@@ -91,7 +91,7 @@ TEST_F(Reports, operator_metrics_without_a_name_or_with_oversized_lists_are_refu
 
 // A table record has a maximum size. A logged command that exceeded it would crash every replica,
 // and again after each restart.
-TEST_F(Reports, job_metrics_of_maximum_size_are_stored_or_refused_as_too_large) {
+TEST_F(JobReportTest, job_metrics_of_maximum_size_are_stored_or_refused_as_too_large) {
   const std::string name(limits::kStreamMetricBytesMax, 'n');
   const std::string table(limits::kStreamScriptBytesMax, 't');
   const size_t max = limits::kStreamMetricsMax;
@@ -120,7 +120,7 @@ TEST_F(Reports, job_metrics_of_maximum_size_are_stored_or_refused_as_too_large) 
   state_.check_invariants();
 }
 
-TEST_F(Reports, reports_count_against_the_size_limit_of_the_group) {
+TEST_F(JobReportTest, reports_count_against_the_size_limit_of_the_group) {
   State state({.bytes_max = 10'000});
   uint64_t index = 0;
   const auto run = [&](const Command& command) {

@@ -8,7 +8,7 @@
 namespace quorate::service::task {
 namespace {
 
-class TaskChoice : public TaskParts {
+class TaskChoice : public TaskComponentTest {
  protected:
   TaskNumber chosen_for(const Worker& one) {
     return choose(scheduler, one, steps).value_or(ChosenTask()).task;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// TaskParts: a fixture with TaskLifecycle and its dependencies, for testing parts of the task
-// machine. It has a run "r" and a worker "w" with two CPUs.
+// TaskComponentTest: a fixture with TaskLifecycle and its dependencies, for testing parts of the
+// task machine. It has a run "r" and a worker "w" with two CPUs.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -11,7 +11,7 @@
 
 namespace quorate::service::task {
 
-class TaskParts : public ::testing::Test {
+class TaskComponentTest : public ::testing::Test {
  protected:
   // Returns the context of a new log entry.
   const ApplyContext& next() {

@@ -11,7 +11,7 @@
 namespace quorate::service::task {
 namespace {
 
-class TaskRuns : public TaskParts {
+class RunLifecycleTest : public TaskComponentTest {
  protected:
   template <class V>
   Answer apply(const V& command, uint64_t steps = limits::kTaskStepMax) {
@@ -27,7 +27,7 @@ class TaskRuns : public TaskParts {
   RunLifecycle runs{table, due, scheduler, tasks};
 };
 
-TEST_F(TaskRuns, resubmitted_tasks_are_deduplicated_and_gaps_in_task_numbers_are_refused) {
+TEST_F(RunLifecycleTest, resubmitted_tasks_are_deduplicated_and_gaps_in_task_numbers_are_refused) {
   EXPECT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .tasks = three})),
             (SubmitResult{1, 3, 0}));
   EXPECT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .first = 3, .tasks = three})),
@@ -39,7 +39,7 @@ TEST_F(TaskRuns, resubmitted_tasks_are_deduplicated_and_gaps_in_task_numbers_are
   EXPECT_EQ(scheduler.runs().size(), 1u) << "a refusal makes no run";
 }
 
-TEST_F(TaskRuns, a_cancelled_run_has_background_work_until_its_last_task_has_ended) {
+TEST_F(RunLifecycleTest, a_cancelled_run_has_background_work_until_its_last_task_has_ended) {
   apply(Submit{.run = "r", .tasks = three});
   apply(Cancel{.run = "r"}, 2);
   EXPECT_EQ(run.record->counts.cancelled, 2u);
@@ -51,7 +51,7 @@ TEST_F(TaskRuns, a_cancelled_run_has_background_work_until_its_last_task_has_end
   EXPECT_EQ(due.next(), context.at + run.record->settings.keep);
 }
 
-TEST_F(TaskRuns, a_dropped_run_frees_its_name_at_once_and_its_records_incrementally) {
+TEST_F(RunLifecycleTest, a_dropped_run_frees_its_name_at_once_and_its_records_incrementally) {
   apply(Submit{.run = "r", .tasks = three, .plan = {.shared = "text"}});
   apply(Cancel{.run = "r"});
   apply(Drop{.run = "r"}, 2);
@@ -63,7 +63,7 @@ TEST_F(TaskRuns, a_dropped_run_frees_its_name_at_once_and_its_records_incrementa
   EXPECT_EQ(table.size(), 0u);
 }
 
-TEST_F(TaskRuns, at_its_deadline_an_idle_run_passes_and_an_unfinished_run_times_out) {
+TEST_F(RunLifecycleTest, at_its_deadline_an_idle_run_passes_and_an_unfinished_run_times_out) {
   apply(
       Configure{.run = "r",
                 .plan = {.time_limit = Duration::seconds(9), .seal_after = Duration::seconds(1)}});
@@ -76,7 +76,7 @@ TEST_F(TaskRuns, at_its_deadline_an_idle_run_passes_and_an_unfinished_run_times_
   EXPECT_EQ(late.record->counts.cancelled, 3u);
 }
 
-TEST_F(TaskRuns, a_retry_is_refused_unless_its_name_is_free_and_short_enough) {
+TEST_F(RunLifecycleTest, a_retry_is_refused_unless_its_name_is_free_and_short_enough) {
   apply(Submit{.run = "r", .tasks = three});
   apply(Cancel{.run = "r"});
   const Rerun rerun{.run = "r", .tasks = {TaskNumber(2)}};
@@ -88,7 +88,7 @@ TEST_F(TaskRuns, a_retry_is_refused_unless_its_name_is_free_and_short_enough) {
   EXPECT_EQ(std::get<RerunResult>(apply(rerun)), RerunResult{"r-retry-4"});
 }
 
-TEST_F(TaskRuns, the_number_of_distinct_requirements_per_pool_is_limited) {
+TEST_F(RunLifecycleTest, the_number_of_distinct_requirements_per_pool_is_limited) {
   for (uint64_t memory = 0; memory < limits::kTaskShapesMax; ++memory) {
     add(run, {.memory = memory});
   }

@@ -8,7 +8,7 @@
 namespace quorate::service::task {
 namespace {
 
-class TaskBook : public ::testing::Test {
+class SchedulerIndexTest : public ::testing::Test {
  protected:
   task::Run& make(std::string_view name) { return **scheduler.find_or_make("p", name, {}); }
 
@@ -16,7 +16,7 @@ class TaskBook : public ::testing::Test {
   SchedulerIndex scheduler{table, 1'000};
 };
 
-TEST_F(TaskBook, scheduler_changes_are_written_to_the_state_table_only_on_save) {
+TEST_F(SchedulerIndexTest, scheduler_changes_are_written_to_the_state_table_only_on_save) {
   task::Run& run = make("r");
   scheduler.touch(run);
   run.record->served = 7;
@@ -30,7 +30,7 @@ TEST_F(TaskBook, scheduler_changes_are_written_to_the_state_table_only_on_save) 
   EXPECT_FALSE(scheduler.has_room(1'001 - table.bytes()));
 }
 
-TEST_F(TaskBook, a_pool_is_removed_with_its_last_run_and_worker) {
+TEST_F(SchedulerIndexTest, a_pool_is_removed_with_its_last_run_and_worker) {
   task::Run& run = make("r");
   Worker& worker = scheduler.find_or_make_worker("p", "w");
   scheduler.touch(run);
@@ -44,7 +44,7 @@ TEST_F(TaskBook, a_pool_is_removed_with_its_last_run_and_worker) {
   EXPECT_EQ(table.size(), 1u) << "only the totals";
 }
 
-TEST_F(TaskBook, a_replaced_worker_instance_is_refused) {
+TEST_F(SchedulerIndexTest, a_replaced_worker_instance_is_refused) {
   scheduler.find_or_make_worker("p", "w").record->instance = Sequence(5);
   EXPECT_TRUE(scheduler.find_instance("p", "w", {}).ok());
   EXPECT_TRUE(scheduler.find_instance("p", "w", Sequence(5)).ok());
@@ -52,7 +52,7 @@ TEST_F(TaskBook, a_replaced_worker_instance_is_refused) {
   EXPECT_EQ(scheduler.find_instance("p", "v", {}).status().code(), Code::kNotFound);
 }
 
-TEST_F(TaskBook, the_run_with_the_least_service_per_weight_is_scheduled_first) {
+TEST_F(SchedulerIndexTest, the_run_with_the_least_service_per_weight_is_scheduled_first) {
   task::Run& light = make("light");
   task::Run& heavy = make("heavy");
   heavy.record->settings.weight = 30;
@@ -71,7 +71,7 @@ TEST_F(TaskBook, the_run_with_the_least_service_per_weight_is_scheduled_first) {
   EXPECT_EQ(pool.order.size(), 1u);
 }
 
-TEST_F(TaskBook, invalid_records_are_refused) {
+TEST_F(SchedulerIndexTest, invalid_records_are_refused) {
   const auto restores = [this](uint64_t number, const RunRecord& record) {
     return scheduler.restore({.kind = RecordKind::kRun, .run = RunNumber(number)}, encoded(record));
   };

@@ -8,7 +8,7 @@
 namespace quorate::service::task {
 namespace {
 
-class TaskSuites : public ::testing::Test {
+class SuiteHistoryTest : public ::testing::Test {
  protected:
   void ran(std::string_view name, const SuiteHistory::Outcome& outcome = {}) {
     now = now + Duration::seconds(1);
@@ -30,7 +30,7 @@ class TaskSuites : public ::testing::Test {
   SuiteHistory suites{table, 3};
 };
 
-TEST_F(TaskSuites, a_failure_does_not_change_a_known_duration) {
+TEST_F(SuiteHistoryTest, a_failure_does_not_change_a_known_duration) {
   const std::string key = test_key("p", "s", "a");
   EXPECT_EQ(suites.expected(key), Duration());
   ran("a", {.duration = Duration::seconds(4)});
@@ -41,7 +41,7 @@ TEST_F(TaskSuites, a_failure_does_not_change_a_known_duration) {
   EXPECT_EQ(names(), "a:Fpp ");
 }
 
-TEST_F(TaskSuites, only_the_last_results_are_kept) {
+TEST_F(SuiteHistoryTest, only_the_last_results_are_kept) {
   ran("a", {.is_flaky = true});
   EXPECT_EQ(names({.flaky = true}), "a:f ");
   for (size_t count = 0; count < TestHistoryRecord::kResultsMax; ++count) {
@@ -50,7 +50,7 @@ TEST_F(TaskSuites, only_the_last_results_are_kept) {
   EXPECT_EQ(names({.flaky = true}), "");
 }
 
-TEST_F(TaskSuites, a_new_test_replaces_the_one_that_ran_longest_ago) {
+TEST_F(SuiteHistoryTest, a_new_test_replaces_the_one_that_ran_longest_ago) {
   for (const std::string_view name : {"a", "b", "c", "a", "d"}) {
     ran(name);
   }
@@ -59,7 +59,7 @@ TEST_F(TaskSuites, a_new_test_replaces_the_one_that_ran_longest_ago) {
   EXPECT_FALSE(suites.hand().empty());
 }
 
-TEST_F(TaskSuites, a_page_has_a_cursor_for_the_next_page) {
+TEST_F(SuiteHistoryTest, a_page_has_a_cursor_for_the_next_page) {
   ran("a");
   ran("b");
   ran("c");

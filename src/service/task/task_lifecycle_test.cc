@@ -8,7 +8,7 @@
 namespace quorate::service::task {
 namespace {
 
-using TaskLifecycleTest = TaskParts;
+using TaskLifecycleTest = TaskComponentTest;
 
 TEST_F(TaskLifecycleTest, a_second_result_for_the_same_task_attempt_is_ignored) {
   const AttemptId attempt = lease(run, add(run), worker);

@@ -11,9 +11,9 @@
 namespace quorate::service::task {
 namespace {
 
-class TaskDispatcher : public TaskParts {
+class WorkerCommandTest : public TaskComponentTest {
  protected:
-  TaskDispatcher() {
+  WorkerCommandTest() {
     runs.begin();
     dispatcher.run(Register{.worker = "w", .cpu = 2}, next());
   }
@@ -25,7 +25,7 @@ class TaskDispatcher : public TaskParts {
   WorkerCommandExecutor dispatcher{table, due, scheduler, tasks, runs};
 };
 
-TEST_F(TaskDispatcher, a_task_whose_response_was_lost_is_leased_again) {
+TEST_F(WorkerCommandTest, a_task_whose_response_was_lost_is_leased_again) {
   const TaskNumber task = add(run);
   const std::vector<AttemptId> lost = lease_tasks({.worker = "w", .number = 1});
   const std::vector<AttemptId> again = lease_tasks({.worker = "w", .number = 2});
@@ -37,7 +37,7 @@ TEST_F(TaskDispatcher, a_task_whose_response_was_lost_is_leased_again) {
   EXPECT_EQ(worker.attempts(), again);
 }
 
-TEST_F(TaskDispatcher, a_task_is_pushed_to_the_worker_with_the_largest_number_of_free_cpus) {
+TEST_F(WorkerCommandTest, a_task_is_pushed_to_the_worker_with_the_largest_number_of_free_cpus) {
   dispatcher.run(Register{.worker = "v", .cpu = 4}, next());
   lease_tasks({.worker = "v", .push = true});
   lease_tasks({.worker = "w", .push = true});
@@ -49,7 +49,7 @@ TEST_F(TaskDispatcher, a_task_is_pushed_to_the_worker_with_the_largest_number_of
   EXPECT_EQ(worker.running(), 1u);
 }
 
-TEST_F(TaskDispatcher, the_number_of_tasks_pushed_to_one_worker_is_limited) {
+TEST_F(WorkerCommandTest, the_number_of_tasks_pushed_to_one_worker_is_limited) {
   lease_tasks({.worker = "w", .push = true});
   for (size_t count = 0; count < limits::kTaskHeldMax + 500; ++count) {
     Submit::Task task = {.family = "f", .cpu = 0};
@@ -61,7 +61,7 @@ TEST_F(TaskDispatcher, the_number_of_tasks_pushed_to_one_worker_is_limited) {
 }
 
 // The worker "large" needs a long search to find that none of the waiting tasks fits it.
-class TaskSearch : public TaskDispatcher {
+class TaskSearch : public WorkerCommandTest {
  protected:
   TaskSearch() {
     const std::vector<std::string_view> labels(limits::kTaskNeedsMax, "label");
@@ -94,7 +94,7 @@ TEST_F(TaskSearch, a_runnable_task_is_found_even_after_earlier_searches_used_up_
   EXPECT_EQ(take_in_same_entry("w"), 1u);
 }
 
-TEST_F(TaskDispatcher, a_worker_without_heartbeats_is_removed_and_its_task_is_requeued) {
+TEST_F(WorkerCommandTest, a_worker_without_heartbeats_is_removed_and_its_task_is_requeued) {
   const TaskNumber task = add(run);
   lease_tasks({.worker = "w"});
   const std::string key = worker_key(kDefaultPool, "w");
@@ -109,7 +109,7 @@ TEST_F(TaskDispatcher, a_worker_without_heartbeats_is_removed_and_its_task_is_re
   EXPECT_TRUE(due.empty());
 }
 
-TEST_F(TaskDispatcher, a_deleted_run_is_kept_until_its_last_running_task_reports_a_result) {
+TEST_F(WorkerCommandTest, a_deleted_run_is_kept_until_its_last_running_task_reports_a_result) {
   add(run);
   const AttemptId attempt = lease_tasks({.worker = "w"}).at(0);
   runs.run(Cancel{.run = "r"}, next());
@@ -122,7 +122,7 @@ TEST_F(TaskDispatcher, a_deleted_run_is_kept_until_its_last_running_task_reports
   EXPECT_EQ(worker.cpu_free(), 2u);
 }
 
-TEST_F(TaskDispatcher, the_number_of_workers_per_group_is_limited) {
+TEST_F(WorkerCommandTest, the_number_of_workers_per_group_is_limited) {
   while (scheduler.workers() < limits::kTaskWorkersMax) {
     make_worker(std::to_string(scheduler.workers()), 1);
   }
