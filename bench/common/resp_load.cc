@@ -94,23 +94,6 @@ Measurement median_of(std::vector<RoundResult> turns, const ComparedServer& cont
           contender.check(requests)};
 }
 
-// Returns a check that sends the command `words` with the same sequence of numbers that the
-// workload used, and expects `response` each time.
-VerifyStored read_back(uint16_t port, Words words, std::string response, uint64_t numbers) {
-  return [=](uint64_t requests) {
-    const uint64_t count = std::min({requests, numbers, kReadBackMax});
-    uint64_t number = 0;
-    const auto command = [&](uint64_t) {
-      Words numbered = words;
-      write_digits(number, &numbered.back()[numbered.back().find(kNumber)]);
-      number = number_after(number, numbers);
-      return numbered;
-    };
-    return WorkloadEvidence("values read back",
-                            RedisClient(port).ask_many(count, command, response), count);
-  };
-}
-
 }  // namespace
 
 std::vector<Measurement> by_turns(const Arguments& arguments, std::vector<ComparedServer> sides) {
@@ -179,6 +162,21 @@ std::vector<Measurement> beside_redis(const Arguments& arguments, const StoreUnd
     sides.push_back(side_of(*redis, workload));
   }
   return by_turns(arguments, std::move(sides));
+}
+
+VerifyStored read_back(uint16_t port, Words words, std::string response, uint64_t numbers) {
+  return [=](uint64_t requests) {
+    const uint64_t count = std::min({requests, numbers, kReadBackMax});
+    uint64_t number = 0;
+    const auto command = [&](uint64_t) {
+      Words numbered = words;
+      write_digits(number, &numbered.back()[numbered.back().find(kNumber)]);
+      number = number_after(number, numbers);
+      return numbered;
+    };
+    return WorkloadEvidence("values read back",
+                            RedisClient(port).ask_many(count, command, response), count);
+  };
 }
 
 RespWorkload set_workload() {

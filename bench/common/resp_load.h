@@ -50,6 +50,7 @@ void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& me
 // A placeholder in the arguments of a command, as in "key:" + kNumber. In each request, every
 // placeholder is replaced with the next 12-digit number of the workload.
 inline const std::string kNumber = "############";
+inline constexpr uint64_t kAllNumbers = 1'000'000'000'000;
 
 [[nodiscard]] std::string digits_of(uint64_t number);
 
@@ -61,7 +62,7 @@ struct RespWorkload {
   std::function<VerifyStored(uint16_t port)> prepare;
   // How many distinct numbers replace the placeholder kNumber in `words`; this must be a power of
   // ten. Each number is used once, in scrambled order, before any is repeated.
-  uint64_t numbers = 1;
+  uint64_t numbers = kAllNumbers;
   uint32_t clients = 50;
   uint32_t pipeline = 1;
 };
@@ -74,6 +75,10 @@ struct RespWorkload {
                                                     const StoreUnderTest& ours,
                                                     const StoreUnderTest* redis,
                                                     const RespWorkload& workload);
+// Returns a check that sends the command `words` with the same sequence of numbers that the
+// workload used, and expects `response` each time.
+[[nodiscard]] VerifyStored read_back(uint16_t port, Words words, std::string response,
+                                     uint64_t numbers);
 // Returns a workload of SETs with 100-byte values over 100,000 keys.
 [[nodiscard]] RespWorkload set_workload();
 
