@@ -20,14 +20,21 @@ macro(quorate_take to from pattern)
   list(FILTER ${from} EXCLUDE REGEX "${pattern}")
 endmacro()
 
-# Gives a target its sources. With QUORATE_JOIN they are compiled as one: the compiler then reads
-# each header and instantiates each template once, which halves its work.
+# Gives a target its sources. With QUORATE_JOIN those of a folder are compiled as one: the compiler
+# then reads each header and instantiates each template once, which halves its work. In src this
+# includes the subfolders. Elsewhere they share few headers, and are better compiled in parallel.
 function(quorate_compile target precompiled)
-  if(QUORATE_JOIN)
-    list(TRANSFORM ARGN REPLACE "^src/" "")
-    quorate_joined_source(ARGN ${target} ${ARGN})
-  endif()
-  target_sources(${target} PRIVATE ${ARGN})
+  set(left ${ARGN})
+  while(QUORATE_JOIN AND left)
+    list(GET left 0 first)
+    get_filename_component(folder ${first} DIRECTORY)
+    quorate_take(sources left "^src/|^${folder}/[^/]+$")
+    list(TRANSFORM sources REPLACE "^src/" "")
+    string(REGEX REPLACE "^src/.*|^${path}" "" subfolder ${folder})
+    quorate_joined_source(joined ${target}${subfolder} ${sources})
+    target_sources(${target} PRIVATE ${joined})
+  endwhile()
+  target_sources(${target} PRIVATE ${left})
   target_precompile_headers(${target} REUSE_FROM precompiled_${precompiled})
   # Without exceptions, the compiler generates no cleanup code for each call.
   if(precompiled MATCHES "^(standard|boost)$")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A layer is compiled as a unity build, which must not change the meaning of its sources.
+"""A layer may be compiled as a unity build, which must not change the meaning of its sources.
 
 The compiler reports two definitions of one name. It does not report that a name in the unnamed
 namespace of one source overloads a function of the next source, or hides a name of a header there.
