@@ -261,7 +261,7 @@ Result<LeasedTasks> TaskClient::lease_tasks(const WorkerOffer& offer, uint64_t i
 Result<LeasedTasks> TaskClient::next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
                                      Duration wait) {
   return leases_of(this->wait(
-      verbs::FetchLeases{offer.name, offer.pool, Sequence(instance), Sequence(after)}, wait));
+      verbs::FetchAssigned{offer.name, offer.pool, Sequence(instance), Sequence(after)}, wait));
 }
 
 Result<verbs::HeartbeatResult> TaskClient::send_heartbeat(const WorkerOffer& offer,

@@ -89,7 +89,7 @@ TEST_P(KeyspacesTest, each_partition_of_a_keyspace_is_in_a_different_group) {
   EXPECT_EQ(resolve("default"), KeyspaceId());
 }
 
-TEST_P(KeyspacesTest, keyspaces_hold_different_keys) {
+TEST_P(KeyspacesTest, the_same_key_has_a_separate_value_in_each_keyspace) {
   ASSERT_TRUE(create("a").ok());
   ASSERT_TRUE(create("b").ok());
   ASSERT_TRUE(put(resolve("a"), "k", "1").ok());

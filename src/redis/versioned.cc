@@ -25,7 +25,7 @@ constexpr TtlOption kTtlOptions[] = {{"ex", RequestedTtl::Kind::kRelative, 1'000
 // syntax error is reported, even if it comes later. SET does the same.
 class KvOptionParser {
  public:
-  KvOptionParser(Arguments arguments, uint32_t accepted, KvOptions& options)
+  KvOptionParser(Arguments arguments, uint32_t accepted, KvCommandOptions& options)
       : arguments_(arguments), accepted_(accepted), options_(options) {}
 
   std::string parse(size_t at) {
@@ -44,22 +44,23 @@ class KvOptionParser {
  private:
   // A command takes at most one TTL and one condition.
   [[nodiscard]] bool accepts_ttl() const {
-    return (accepted_ & KvOptions::kTtl) != 0 && options_.ttl.kind == RequestedTtl::Kind::kNone;
+    return (accepted_ & KvCommandOptions::kTtl) != 0 &&
+           options_.ttl.kind == RequestedTtl::Kind::kNone;
   }
   [[nodiscard]] bool accepts_condition(uint32_t option) const {
     return (accepted_ & option) != 0 && options_.condition.kind == WriteCondition::Kind::kNone;
   }
 
   bool parse_flag(std::string_view word) {
-    if (is_word(word, "nx") && accepts_condition(KvOptions::kIfAbsent)) {
+    if (is_word(word, "nx") && accepts_condition(KvCommandOptions::kIfAbsent)) {
       options_.condition = {WriteCondition::Kind::kAbsent};
-    } else if (is_word(word, "xx") && accepts_condition(KvOptions::kIfMatches)) {
+    } else if (is_word(word, "xx") && accepts_condition(KvCommandOptions::kIfMatches)) {
       options_.condition = {WriteCondition::Kind::kPresent};
     } else if (is_word(word, "keepttl") && accepts_ttl()) {
       options_.ttl = {RequestedTtl::Kind::kKeep};
-    } else if (is_word(word, "get") && (accepted_ & KvOptions::kPrevious) != 0) {
+    } else if (is_word(word, "get") && (accepted_ & KvCommandOptions::kPrevious) != 0) {
       options_.with_previous = true;
-    } else if (is_word(word, "novalue") && (accepted_ & KvOptions::kNoValue) != 0) {
+    } else if (is_word(word, "novalue") && (accepted_ & KvCommandOptions::kNoValue) != 0) {
       options_.with_value = false;
     } else {
       return false;
@@ -74,7 +75,7 @@ class KvOptionParser {
         return true;
       }
     }
-    if (!accepts_condition(KvOptions::kIfMatches)) {
+    if (!accepts_condition(KvCommandOptions::kIfMatches)) {
       return false;
     }
     if (is_word(word, "ifvalue")) {
@@ -110,7 +111,7 @@ class KvOptionParser {
 
   const Arguments arguments_;
   const uint32_t accepted_;
-  KvOptions& options_;
+  KvCommandOptions& options_;
   std::string number_error_;
 };
 
@@ -149,11 +150,11 @@ Stamp RequestedTtl::expiry(Stamp now, Stamp current) const {
 }
 
 std::string parse_kv_options(Arguments arguments, size_t at, uint32_t accepted,
-                             KvOptions& options) {
+                             KvCommandOptions& options) {
   return KvOptionParser(arguments, accepted, options).parse(at);
 }
 
-std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvOptions& options) {
+std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvCommandOptions& options) {
   uint64_t count = 0;
   if (!read_whole(arguments[1], count) || count == 0) {
     return kNotAnInteger;
@@ -162,8 +163,8 @@ std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvOptions& opti
     return kSyntaxError;
   }
   pairs = arguments.subspan(2, static_cast<size_t>(count) * 2);
-  return parse_kv_options(arguments, 2 + pairs.size(), KvOptions::kTtl | KvOptions::kIfAbsent,
-                          options);
+  return parse_kv_options(arguments, 2 + pairs.size(),
+                          KvCommandOptions::kTtl | KvCommandOptions::kIfAbsent, options);
 }
 
 std::string parse_kv_mtouch(Arguments arguments, RequestedTtl& ttl) {

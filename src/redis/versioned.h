@@ -58,7 +58,7 @@ struct RequestedTtl {
 };
 
 // The options that follow the fixed arguments of a command.
-struct KvOptions {
+struct KvCommandOptions {
   // The options that a command accepts. Any other word is a syntax error.
   enum AcceptedOptions : uint32_t {
     kTtl = 1u << 0,        // EX seconds, PX milliseconds, EXAT seconds, PXAT milliseconds, KEEPTTL
@@ -78,9 +78,10 @@ struct KvOptions {
 //
 // Parses the options from position `at` to the end.
 [[nodiscard]] std::string parse_kv_options(Arguments arguments, size_t at, uint32_t accepted,
-                                           KvOptions& options);
+                                           KvCommandOptions& options);
 // KV.MPUT count key value [key value ...] [options]: `pairs` receives the keys and values.
-[[nodiscard]] std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvOptions& options);
+[[nodiscard]] std::string parse_kv_mput(Arguments arguments, Arguments& pairs,
+                                        KvCommandOptions& options);
 // KV.MTOUCH milliseconds|PERSIST key [key ...]
 [[nodiscard]] std::string parse_kv_mtouch(Arguments arguments, RequestedTtl& ttl);
 // Checks the number of keys of a KV.* command, and their names.

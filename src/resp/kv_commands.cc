@@ -279,9 +279,9 @@ AcceptResult send_as_run(Client& client, const CommandWithKeys& command) {
 
 // KV.GET key [NOVALUE]
 AcceptResult send_get(Client& client, const CommandWithKeys& command) {
-  redis::KvOptions options;
+  redis::KvCommandOptions options;
   const std::string error =
-      redis::parse_kv_options(command.arguments, 2, redis::KvOptions::kNoValue, options);
+      redis::parse_kv_options(command.arguments, 2, redis::KvCommandOptions::kNoValue, options);
   if (!error.empty()) {
     return client.refuse(error);
   }
@@ -363,7 +363,7 @@ AcceptResult send_batch(Client& client, const CommandWithKeys& command, const Ve
 // KV.MPUT count key value [key value ...] [options]
 AcceptResult send_put_many(Client& client, const CommandWithKeys& command) {
   Arguments pairs;
-  redis::KvOptions options;
+  redis::KvCommandOptions options;
   if (const std::string error = redis::parse_kv_mput(command.arguments, pairs, options);
       !error.empty()) {
     return client.refuse(error);

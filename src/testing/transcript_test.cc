@@ -102,7 +102,7 @@ TEST(transcript, a_directory_without_a_transcript_fails) {
   EXPECT_EQ(failures_of(directory).size(), 1u);
 }
 
-TEST(transcript, each_file_starts_with_a_fresh_script) {
+TEST(transcript, state_does_not_carry_over_between_transcript_files) {
   const Directory directory;
   const Rewrite off("0");
   directory.write("a.txt", "add 1\n----\ncount=1\n");

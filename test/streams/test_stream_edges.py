@@ -33,7 +33,7 @@ def start(directory, script, *options, **how):
 @pytest.mark.parametrize("options, text", [
     ("", '{"n": 1, "ms": 1000}\n{"ms": 12000, "n": 2, "t": "no column"}\n{"ms": 500, "n": 3}\n'),
     (", format = 'csv'", "ms,n\n1000,1\n12000,2\n500,3\n")])
-def test_event_time_can_be_computed(tmp_path, options, text):
+def test_a_computed_column_can_be_the_event_time(tmp_path, options, text):
     done = run(tmp_path, f"""
         CREATE TABLE e (s AS (ms // 1000), n BIGINT, t TIMESTAMP AS (epoch_ms(s * 1000)), ms BIGINT)
           WITH (connector = 'stdin', watermark = 't'{options});

@@ -127,7 +127,7 @@ std::string KvChecker::happen(CheckContext& it, uint64_t revision) const {
   if (before != it.keys.end()) {
     const WrittenDocument& old = value_of(before->second.value);
     if (old.owner) {
-      for (UniqueValueInterval& range : it.ownerships[*old.owner]) {
+      for (UniqueIndexHold& range : it.ownerships[*old.owner]) {
         if (range.key == event.key) {
           range.end = std::min(range.end, revision);
         }
@@ -263,7 +263,7 @@ std::string KvChecker::judge(const CheckContext& it, const UniqueViolation& refu
   const uint64_t last = seen == it.truth.revisions.end() ? it.truth.events.size() : seen->second;
   const auto held = it.ownerships.find(refusal.owner);
   if (held != it.ownerships.end()) {
-    for (const UniqueValueInterval& range : held->second) {
+    for (const UniqueIndexHold& range : held->second) {
       if (range.key != refusal.key && range.begin <= last && range.end > refusal.floor) {
         return "";
       }

@@ -137,7 +137,7 @@ class KvChecker {
   };
   using Keys = std::map<std::string, LiveValue>;
   // The range of revisions during which a key held one value of the unique index.
-  struct UniqueValueInterval {
+  struct UniqueIndexHold {
     std::string key;
     uint64_t begin = 0;
     uint64_t end = UINT64_MAX;
@@ -146,7 +146,7 @@ class KvChecker {
     const CommittedHistory& truth;
     const GroupObservations& group;
     Keys keys;
-    std::map<uint64_t, std::vector<UniqueValueInterval>> ownerships;
+    std::map<uint64_t, std::vector<UniqueIndexHold>> ownerships;
   };
 
   [[nodiscard]] std::string judge(const CommittedHistory& truth,

@@ -90,8 +90,8 @@ class TaskWorkload final : public Workload {
     uint64_t cpu = 1;
     Sequence instance = {};
     uint64_t takes = 0;
-    bool is_pushed = false;  // the worker is in push mode, and fetches its tasks with FetchLeases
-    Sequence last = {};      // the cursor for FetchLeases: the newest lease received
+    bool is_pushed = false;  // the worker is in push mode, and fetches its tasks with FetchAssigned
+    Sequence last = {};      // the cursor for FetchAssigned: the newest lease received
     Instant heard = {};      // when the last acknowledged heartbeat was sent; zero: never
     std::set<AttemptId> running = {};
     std::set<AttemptId> done = {};  // finished; the results are on the worker's simulated disk

@@ -122,7 +122,7 @@ void TaskWorkload::request_tasks(Worker& worker) {
     if (taken.ok()) {
       worker.last = taken->last;
       // In push mode, the cluster assigns tasks by itself and the worker fetches them with
-      // FetchLeases, using `last` as a cursor. A response may have no cursor, for example after a
+      // FetchAssigned, using `last` as a cursor. A response may have no cursor, for example after a
       // timeout. The worker then goes back to asking with LeaseTasks. That request lists the
       // attempts that the worker holds, so that the cluster can detect assignments that never
       // arrived.
@@ -142,7 +142,7 @@ void TaskWorkload::request_tasks(Worker& worker) {
   uint64_t wait = 0;
   if (is_next) {
     wait =
-        via->api().call(task::FetchLeases{worker.name, worker.pool, worker.instance, worker.last},
+        via->api().call(task::FetchAssigned{worker.name, worker.pool, worker.instance, worker.last},
                         options, on_answer);
   } else {
     task::LeaseTasks command{.worker = worker.name,

@@ -97,7 +97,7 @@ struct OpenFile {
 struct OutputFileFormat {
   std::string format;
   bool has_partitions = false;
-  kernel::RowFileWriter files = {};  // how DuckDB writes the files; `path` is not set
+  kernel::RowFileSpec files = {};  // how DuckDB writes the files; `path` is not set
 
   void write(Writer& writer) const {
     writer.bytes(format);
@@ -320,7 +320,7 @@ class RotatingSink final : public Sink {
     RETURN_IF_ERROR(file_error(ready, error));
     const auto rows = read_file(hidden(file, ".rows"));
     RETURN_IF_ERROR(rows);
-    kernel::RowFileWriter files = layout.files;
+    kernel::RowFileSpec files = layout.files;
     files.path = layout.has_partitions ? ready : ready / "data_0";
     RETURN_IF_ERROR(engine_.write_files(files, [&rows](const kernel::BatchVisitor& visit) {
       return kernel::each_batch(*rows, visit);
@@ -391,7 +391,7 @@ class RotatingSink final : public Sink {
 OutputFileFormat layout_of(const kernel::ConnectorTable& table,
                            const std::vector<kernel::ColumnSpec>& columns) {
   const std::string format = option(table, "format").empty() ? "json" : option(table, "format");
-  kernel::RowFileWriter files{.select = "", .options = "FORMAT " + format};
+  kernel::RowFileSpec files{.select = "", .options = "FORMAT " + format};
   for (const kernel::ColumnSpec& column : columns) {
     files.names.push_back(column.name);
     const std::string name = stream::quoted(column.name);

@@ -1148,7 +1148,7 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
   return statements;
 }
 
-Status Engine::write_files(const RowFileWriter& files, const BatchProducer& rows) {
+Status Engine::write_files(const RowFileSpec& files, const BatchProducer& rows) {
   return copy_rows(body_->database, files, rows);
 }
 

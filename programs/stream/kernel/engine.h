@@ -149,7 +149,7 @@ class Engine {
   [[nodiscard]] Result<std::vector<Statement>> read(std::string_view name, std::string_view script);
 
   // Writes the batches that `rows` produces. Creates no file if there are no rows.
-  [[nodiscard]] Status write_files(const RowFileWriter& files, const BatchProducer& rows);
+  [[nodiscard]] Status write_files(const RowFileSpec& files, const BatchProducer& rows);
 
   // Returns for each column of the table whether any query uses it.
   [[nodiscard]] std::vector<bool> used_columns(const std::string& table) const;

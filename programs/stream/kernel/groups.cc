@@ -157,28 +157,29 @@ RowBuffer results_of(const GroupBySpec& aggregation) {
 
 // ChangedGroups: the groups that were updated between two checkpoints, waiting to be serialized.
 struct GroupByState::ChangedGroups {
-  Tables tables;
+  HashTables tables;
   SnapshotScope scope = SnapshotScope::kNothing;  // what the snapshot must contain
   bool is_first = false;
   std::string bytes = {};  // the serialized snapshot, set by merge_changes()
 };
 
 struct GroupByState::SavedGroups {
-  SavedGroups(Tables empty, bool are_shared) : is_shared(are_shared), tables(std::move(empty)) {}
+  SavedGroups(HashTables empty, bool are_shared)
+      : is_shared(are_shared), tables(std::move(empty)) {}
 
   const bool is_shared;
   std::mutex mutex;  // guards all below
-  Tables tables;
+  HashTables tables;
   std::vector<std::shared_ptr<ChangedGroups>> changes = {};  // not yet merged into `tables`
 
   // Each checkpoint adds the groups that changed since the previous one to `changes`. This merges
   // them into `tables`, and serializes the full or incremental snapshot for each checkpoint.
   void merge_changes();
-  void absorb(Tables& fresh);
+  void absorb(HashTables& fresh);
   // Brings all groups together in the hash tables of `tables`. The groups may be in `changes`, in
   // columnar form (AggregateHashTable::exported()), or in `fresh`, the changes since the last
   // checkpoint.
-  void gather(Tables& fresh);
+  void gather(HashTables& fresh);
 };
 
 GroupByState::GroupByState(std::shared_ptr<const GroupBySpec> aggregation, size_t expected,
@@ -200,7 +201,7 @@ size_t GroupByState::rows() const {
   return rows;
 }
 
-size_t GroupByState::Tables::rows() const {
+size_t GroupByState::HashTables::rows() const {
   size_t rows = main->rows();
   for (const auto& table : distinct) {
     if (table) {
@@ -217,7 +218,7 @@ size_t GroupByState::bytes() const {
   return saved_bytes_ + fresh_.bytes();
 }
 
-size_t GroupByState::Tables::bytes() const {
+size_t GroupByState::HashTables::bytes() const {
   size_t bytes = main->bytes();
   for (const auto& table : distinct) {
     if (table) {
@@ -227,7 +228,7 @@ size_t GroupByState::Tables::bytes() const {
   return bytes;
 }
 
-void GroupByState::Tables::divide() const {
+void GroupByState::HashTables::divide() const {
   main->parts();
   for (const auto& table : distinct) {
     if (table) {
@@ -236,8 +237,8 @@ void GroupByState::Tables::divide() const {
   }
 }
 
-GroupByState::Tables GroupByState::make_tables() const {
-  Tables tables;
+GroupByState::HashTables GroupByState::make_tables() const {
+  HashTables tables;
   for (size_t i = 0; i < aggregation_->functions.size(); ++i) {
     tables.distinct.push_back(aggregation_->functions[i]->IsDistinct()
                                   ? std::make_unique<AggregateHashTable>(
@@ -250,7 +251,7 @@ GroupByState::Tables GroupByState::make_tables() const {
   return tables;
 }
 
-void GroupByState::SavedGroups::absorb(Tables& fresh) {
+void GroupByState::SavedGroups::absorb(HashTables& fresh) {
   const auto absorb_one = [](std::unique_ptr<AggregateHashTable>& saved,
                              std::unique_ptr<AggregateHashTable>& table) {
     if (saved && saved->empty()) {
@@ -270,7 +271,7 @@ void GroupByState::SavedGroups::absorb(Tables& fresh) {
 
 // Merges the tables from oldest to newest, ending with `fresh`, because the results of SQL's
 // first() and list() depend on row order.
-void GroupByState::SavedGroups::gather(Tables& fresh) {
+void GroupByState::SavedGroups::gather(HashTables& fresh) {
   merge_changes();
   tables.main->gather();
   for (const auto& table : tables.distinct) {
@@ -337,7 +338,7 @@ Status GroupByState::merge(GroupByState& other, size_t first, size_t end) {
   return guarded([&] {
     const std::lock_guard lock(other.saved_->mutex);
     other.saved_->merge_changes();
-    for (const Tables* const tables : {&other.saved_->tables, &other.fresh_}) {
+    for (const HashTables* const tables : {&other.saved_->tables, &other.fresh_}) {
       fresh_.main->merge(*tables->main, first, end);
       for (size_t i = 0; i < tables->distinct.size(); ++i) {
         if (tables->distinct[i]) {
@@ -360,7 +361,7 @@ Status GroupByState::divide() {
 // Serializes the groups. The flag `is_whole` comes first, and is true for a full snapshot. If there
 // are any groups, the main table and the tables of the DISTINCT aggregates follow, each with a
 // length prefix.
-std::string GroupByState::to_bytes(const Tables& tables, bool is_whole) {
+std::string GroupByState::to_bytes(const HashTables& tables, bool is_whole) {
   std::string bytes;
   Writer(bytes).boolean(is_whole);
   if (!tables.main->empty()) {
@@ -425,7 +426,7 @@ Status GroupByState::gather() {
 
 AggregateHashTable& GroupByState::complete(const Select& select) {
   saved_->gather(fresh_);
-  Tables& all = saved_->tables;
+  HashTables& all = saved_->tables;
   // An aggregate without GROUP BY returns one row even if it had no input.
   if (aggregation_->without_keys && all.main->empty()) {
     DataChunk keys;

@@ -52,7 +52,7 @@ Status each_batch(std::string_view bytes, const BatchVisitor& visit) {
   return Status::success();
 }
 
-Status copy_rows(duckdb::DuckDB& database, const RowFileWriter& files, const BatchProducer& rows) {
+Status copy_rows(duckdb::DuckDB& database, const RowFileSpec& files, const BatchProducer& rows) {
   // A separate connection is used, because closing it drops the temporary table.
   duckdb::Connection connection(database);
   std::unique_ptr<duckdb::Appender> appender;

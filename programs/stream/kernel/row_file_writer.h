@@ -20,7 +20,7 @@ namespace quorate::stream::kernel {
 // Visits the batches that append_batch() has put into these bytes.
 [[nodiscard]] Status each_batch(std::string_view bytes, const BatchVisitor& visit);
 
-struct RowFileWriter {
+struct RowFileSpec {
   std::string path = {};                   // the file, or the directory for partitioned output
   std::vector<std::string> names = {};     // column names; default: column1, column2 and so on
   std::string select = "*";                // the SELECT list that is written
@@ -28,7 +28,7 @@ struct RowFileWriter {
 };
 
 // Writes the batches that `rows` produces to `files`. Implements Engine::write_files().
-[[nodiscard]] Status copy_rows(duckdb::DuckDB& database, const RowFileWriter& files,
+[[nodiscard]] Status copy_rows(duckdb::DuckDB& database, const RowFileSpec& files,
                                const BatchProducer& rows);
 
 }  // namespace quorate::stream::kernel

@@ -160,7 +160,7 @@ class GroupByState {
   [[nodiscard]] Status import(const SnapshotChain& pieces);
 
  private:
-  struct Tables {
+  struct HashTables {
     [[nodiscard]] size_t rows() const;
     [[nodiscard]] size_t bytes() const;
     void divide() const;
@@ -170,18 +170,18 @@ class GroupByState {
   };
   struct ChangedGroups;
   struct SavedGroups;
-  [[nodiscard]] Tables make_tables() const;
+  [[nodiscard]] HashTables make_tables() const;
   // Merges all hash tables into the main table and returns it. REQUIRES: saved_->mutex is held.
   AggregateHashTable& complete(const Select& select);
-  [[nodiscard]] static std::string to_bytes(const Tables& tables, bool is_whole);
+  [[nodiscard]] static std::string to_bytes(const HashTables& tables, bool is_whole);
 
   std::shared_ptr<const GroupBySpec> aggregation_;
   bool is_new_ = true;              // no snapshot has been taken yet
   size_t moved_ = 0;                // total rows that snapshots have moved out of fresh_
   mutable size_t saved_bytes_ = 0;  // last known size of saved_
   std::shared_ptr<SavedGroups>
-      saved_;     // state up to the last snapshot; shared with pending snapshots
-  Tables fresh_;  // changes since the last snapshot
+      saved_;         // state up to the last snapshot; shared with pending snapshots
+  HashTables fresh_;  // changes since the last snapshot
 };
 
 }  // namespace quorate::stream::kernel

@@ -106,7 +106,7 @@ constexpr std::chrono::seconds kConnectTimeout(5);
 // The completion handler that stores the result of an asynchronous operation. All operations share
 // this one type, because every additional handler type would instantiate the Asio and Beast
 // templates again.
-struct StoreResultHandler {
+struct SaveErrorHandler {
   template <class... More>
   void operator()(const Error& error, More&&...) const {
     *result = error;
@@ -161,7 +161,7 @@ class SocketConnection : public Connection {
   template <class Start>
   Error wait(Start start) {
     Error result = asio::error::would_block;
-    start(StoreResultHandler{&result});
+    start(SaveErrorHandler{&result});
     loop_.restart();
     loop_.run();
     return result;
@@ -171,7 +171,7 @@ class SocketConnection : public Connection {
   template <class Start>
   Error wait_while_wanted(Start start) {
     Error result = asio::error::would_block;
-    start(StoreResultHandler{&result});
+    start(SaveErrorHandler{&result});
     loop_.restart();
     while (loop_.run_for(kCancelCheckInterval), result == asio::error::would_block) {
       if (!keep_waiting_()) {
@@ -210,7 +210,7 @@ class SocketConnection : public Connection {
     }
     auto& lowest = beast::get_lowest_layer(stream_);
     lowest.expires_at(deadline);
-    error = wait([&](StoreResultHandler done) { lowest.async_connect(found, done); });
+    error = wait([&](SaveErrorHandler done) { lowest.async_connect(found, done); });
     if (error) {
       return error;
     }
@@ -223,7 +223,7 @@ class SocketConnection : public Connection {
     // Once the first byte is sent, the node may have acted on the request.
     attempt.reached = SendProgress::kSent;
     Error error = wait(
-        [&](StoreResultHandler done) { asio::async_write(stream_, asio::buffer(request), done); });
+        [&](SaveErrorHandler done) { asio::async_write(stream_, asio::buffer(request), done); });
     Parser parser;
     parser.body_limit(limits::kRequestBytesMax * 4);
     parser.skip(call.method == "HEAD");
@@ -263,7 +263,7 @@ class SocketConnection : public Connection {
     return buffer_.size() > 0 && *static_cast<const char*>(buffer_.data().data()) == '-';
   }
 
-  void read_some(Parser& parser, StoreResultHandler done) {
+  void read_some(Parser& parser, SaveErrorHandler done) {
     // Beast sizes each read by the buffer's free capacity, which may mean only 512 bytes. A larger
     // buffer needs fewer reads.
     constexpr size_t kReadBytes = 64 * 1024;
@@ -272,7 +272,7 @@ class SocketConnection : public Connection {
   }
 
   Error read_all(Parser& parser, const HttpRequest& call) {
-    const auto read = [&](StoreResultHandler done) { read_some(parser, done); };
+    const auto read = [&](SaveErrorHandler done) { read_some(parser, done); };
     Error error;
     while (!error && !parser.is_done()) {
       if (call.waits && keep_waiting_) {
@@ -288,7 +288,7 @@ class SocketConnection : public Connection {
     parser.body_limit(boost::none);
     while (!parser.is_done()) {
       beast::get_lowest_layer(stream_).expires_after(std::chrono::nanoseconds(timeout_.nanos()));
-      const Error error = wait([&](StoreResultHandler done) { read_some(parser, done); });
+      const Error error = wait([&](SaveErrorHandler done) { read_some(parser, done); });
       std::string& body = parser.get().body();
       const bool is_good = parser.is_header_done() && parser.get().result_int() < 400;
       if (is_good && !body.empty() && !piece(std::exchange(body, {}))) {
@@ -320,7 +320,7 @@ class TlsConnection final : public SocketConnection<asio::ssl::stream<beast::tcp
     if (!expect_host(stream_.native_handle(), host_of(node_))) {
       return asio::error::invalid_argument;
     }
-    return wait([this](StoreResultHandler done) {
+    return wait([this](SaveErrorHandler done) {
       stream_.async_handshake(asio::ssl::stream_base::client, done);
     });
   }

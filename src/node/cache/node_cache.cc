@@ -52,7 +52,7 @@ class GroupCacheGate final : public CacheGate {
   [[nodiscard]] bool may_be_kept(Instant now);
 
  private:
-  struct Admission {
+  struct PendingInvalidation {
     // Before an entry is proposed, the cached values that it changes must be invalidated. `is_open`
     // is true once that invalidation has started, and `ticket` identifies it.
     bool is_open = false;
@@ -65,7 +65,7 @@ class GroupCacheGate final : public CacheGate {
     Instant leads_since;
     Instant marked_at;  // when the length of the cache lease was last proposed to the log
     Index unwatched;    // entries through this index were proposed without invalidating caches
-    std::array<Admission, 2> admissions;
+    std::array<PendingInvalidation, 2> admissions;
   };
 
   [[nodiscard]] coherence::TouchedLines touched_by(std::string_view payload) const;
@@ -99,7 +99,7 @@ bool GroupCacheGate::may_pass(EntrySource source, std::string_view payload, Inst
   coherence::CacheHome& home = caching_.home();
   bool passes = know_earlier_leaders();
   if (passes && home.watches(group_.id())) {
-    Admission& admission = term_.admissions[static_cast<size_t>(source)];
+    PendingInvalidation& admission = term_.admissions[static_cast<size_t>(source)];
     if (!admission.is_open) {
       admission = {true, home.begin_write(group_.id(), touched_by(payload), now)};
     }
@@ -120,7 +120,8 @@ coherence::TouchedLines GroupCacheGate::touched_by(std::string_view payload) con
 }
 
 void GroupCacheGate::passed(EntrySource source, const Result<Index>& index) {
-  const Admission admission = std::exchange(term_.admissions[static_cast<size_t>(source)], {});
+  const PendingInvalidation admission =
+      std::exchange(term_.admissions[static_cast<size_t>(source)], {});
   if (admission.is_open) {
     coherence::CacheHome& home = caching_.home();
     if (index.ok()) {

@@ -26,7 +26,7 @@ TEST(flushes, a_flush_covers_only_what_was_added_before_it_began) {
   EXPECT_FALSE(flushes.is_wanted());
 }
 
-TEST(flushes, a_slow_flush_is_not_awaited_and_a_very_slow_one_counts_as_hung) {
+TEST(flushes, batches_stop_waiting_for_a_slow_flush_which_later_counts_as_hung) {
   FlushWaitQueue flushes;
   flushes.begin(Instant());
   flushes.add({GroupId(1)});

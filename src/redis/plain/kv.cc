@@ -23,8 +23,8 @@ void require_valid_keys(const Call& call) {
   fail_on_error(check_kv_keys(uses));
 }
 
-KvOptions options_from(const Call& call, size_t at, uint32_t accepted) {
-  KvOptions options;
+KvCommandOptions options_from(const Call& call, size_t at, uint32_t accepted) {
+  KvCommandOptions options;
   fail_on_error(parse_kv_options(call.arguments, at, accepted, options));
   Call::require(key_error(call[1]).empty(), key_error(call[1]));
   return options;
@@ -69,7 +69,7 @@ void write_previous(Call& call, const KeyEntry& previous) {
 
 // Looks up the key that is about to be written, and fails if the write's condition does not hold.
 // With the option GET, the old value is copied into `copy`, so that it stays valid after the write.
-KeyEntry find_for_write(Call& call, const KvOptions& options, std::string& copy) {
+KeyEntry find_for_write(Call& call, const KvCommandOptions& options, std::string& copy) {
   const bool with_value =
       options.with_previous || options.condition.kind == WriteCondition::Kind::kValue;
   KeyEntry key = call.find(call.address(call[1]), with_value);
@@ -96,9 +96,10 @@ uint64_t notify_write(Call& call, std::string_view key, std::string_view event,
 
 // KV.PUT key value [options]
 void kv_put(Call& call) {
-  const KvOptions options = options_from(
-      call, 3,
-      KvOptions::kTtl | KvOptions::kIfAbsent | KvOptions::kIfMatches | KvOptions::kPrevious);
+  const KvCommandOptions options =
+      options_from(call, 3,
+                   KvCommandOptions::kTtl | KvCommandOptions::kIfAbsent |
+                       KvCommandOptions::kIfMatches | KvCommandOptions::kPrevious);
   std::string copy;
   const KeyEntry old = find_for_write(call, options, copy);
   call.put_string(call[1], call[2], expiry_of(call, options.ttl, old.expires));
@@ -117,7 +118,7 @@ void kv_put(Call& call) {
 // KV.GET key [NOVALUE]. A client's standalone KV.GET has its own handler (send_get), so this one
 // serves transactions and scripts. They always read the newest state, so the staleness is 0.
 void kv_get(Call& call) {
-  const bool with_value = options_from(call, 2, KvOptions::kNoValue).with_value;
+  const bool with_value = options_from(call, 2, KvCommandOptions::kNoValue).with_value;
   const KeyEntry key = with_value ? call.find_string(call[1]) : call.find(call[1]);
   if (is_internal(call)) {
     Call::require_ok(WriteCondition{WriteCondition::Kind::kPresent}.check(key));
@@ -129,7 +130,8 @@ void kv_get(Call& call) {
 
 // KV.DEL key [options]
 void kv_del(Call& call) {
-  const KvOptions options = options_from(call, 2, KvOptions::kIfMatches | KvOptions::kPrevious);
+  const KvCommandOptions options =
+      options_from(call, 2, KvCommandOptions::kIfMatches | KvCommandOptions::kPrevious);
   std::string copy;
   const KeyEntry old = find_for_write(call, options, copy);
   const bool was_deleted = delete_key(call, call[1]);
@@ -145,7 +147,7 @@ void kv_del(Call& call) {
 // variant _KV.INCR, which the HTTP and embedded APIs use, removes the TTL in that case.
 void kv_incr(Call& call) {
   const int64_t delta = call.integer(2);
-  RequestedTtl ttl = options_from(call, 3, KvOptions::kTtl).ttl;
+  RequestedTtl ttl = options_from(call, 3, KvCommandOptions::kTtl).ttl;
   if (ttl.kind == RequestedTtl::Kind::kNone && !is_internal(call)) {
     ttl.kind = RequestedTtl::Kind::kKeep;
   }
@@ -193,7 +195,7 @@ bool set_expiry(Call& call, std::string_view key, Stamp expires) {
 // _KV.TOUCH key ALWAYS|NX|XX|GT|LT [options]. Sets the key's TTL, or removes the TTL if the options
 // specify none. NX, XX, GT and LT work as in EXPIRE.
 void kv_touch(Call& call) {
-  const RequestedTtl ttl = options_from(call, 3, KvOptions::kTtl).ttl;
+  const RequestedTtl ttl = options_from(call, 3, KvCommandOptions::kTtl).ttl;
   const KeyEntry key = call.find(call[1]);
   Call::require_ok(WriteCondition{WriteCondition::Kind::kPresent}.check(key));
   const Stamp old = key.expires;
@@ -212,7 +214,7 @@ void kv_touch(Call& call) {
 // KV.MPUT count key value [key value ...] [options]
 void kv_mput(Call& call) {
   Arguments pairs;
-  KvOptions options;
+  KvCommandOptions options;
   fail_on_error(parse_kv_mput(call.arguments, pairs, options));
   require_valid_keys(call);
   if (options.condition.kind == WriteCondition::Kind::kAbsent) {
@@ -268,7 +270,7 @@ void keys_of_conditional_write(Arguments arguments, KeyUses& uses) {
 
 void keys_of_mput(Arguments arguments, KeyUses& uses) {
   Arguments pairs;
-  KvOptions options;
+  KvCommandOptions options;
   if (parse_kv_mput(arguments, pairs, options).empty()) {
     for (size_t at = 0; at < pairs.size(); at += 2) {
       uses.push_back({pairs[at], rights::kWrite});

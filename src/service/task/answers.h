@@ -62,7 +62,7 @@ struct LeasedTask {
   bool operator==(const LeasedTask&) const = default;
 };
 
-// The result of the requests LeaseTasks and FetchLeases: the tasks that were leased to a worker.
+// The result of the requests LeaseTasks and FetchAssigned: the tasks that were leased to a worker.
 // Tasks of one run that were leased together have the same token. They form a batch, which the
 // worker may execute one after the other in one process.
 struct LeaseResult {
@@ -81,7 +81,7 @@ struct LeaseResult {
   std::vector<Run> runs = {};  // the runs that these tasks belong to, without duplicates
   // The sequence number of the worker's newest task lease. It is set only in push mode
   // (LeaseTasks::push), in which the cluster assigns tasks without being polled. The worker passes
-  // it to the query FetchLeases as a cursor, to fetch only newer leases.
+  // it to the query FetchAssigned as a cursor, to fetch only newer leases.
   Sequence last = {};
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);

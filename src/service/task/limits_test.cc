@@ -253,7 +253,7 @@ TEST_F(TaskLimitsTest, the_shared_payloads_of_many_runs_fit_into_a_response) {
   EXPECT_LE(bytes_of(taken), limits::kEntryBytesMax);
 
   ASSERT_TRUE(apply(LeaseTasks{.worker = "w", .number = 2, .limit = 0, .push = true}).ok());
-  const LeaseResult next = ask(FetchLeases{.worker = "w"});
+  const LeaseResult next = ask(FetchAssigned{.worker = "w"});
   EXPECT_GT(next.tasks.size(), 1u);
   EXPECT_LE(bytes_of(next), limits::kEntryBytesMax);
 }

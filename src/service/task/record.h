@@ -202,7 +202,7 @@ struct AttemptRecord {
   Sequence token = {};
   std::string_view worker = {};
   uint64_t lease =
-      0;  // sequence number among the worker's leases; the query FetchLeases pages by it
+      0;  // sequence number among the worker's leases; the query FetchAssigned pages by it
   bool stopping = false;  // cancelled or timed out, but the process may still be running
   Stamp started_at = {};
   Verdict verdict = Verdict::kNone;

@@ -547,7 +547,7 @@ Answer answer(const SchedulerIndex& scheduler, const Heartbeat& query) {
   return heartbeat_result;
 }
 
-Answer answer(const SchedulerIndex& scheduler, const FetchLeases& query) {
+Answer answer(const SchedulerIndex& scheduler, const FetchAssigned& query) {
   const Result<const Worker*> found =
       scheduler.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);

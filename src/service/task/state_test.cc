@@ -312,7 +312,7 @@ class TaskScript final : public MachineScript<State> {
     }
     if (line.verb == "next") {
       taker_ = line.arg(0);
-      return FetchLeases{.worker = line.arg(0), .after = last_[line.arg(0)]};
+      return FetchAssigned{.worker = line.arg(0), .after = last_[line.arg(0)]};
     }
     if (line.verb == "stats") {
       return Stats{};

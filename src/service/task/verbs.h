@@ -26,6 +26,6 @@ using Command = std::variant<Submit, Configure, Cancel, Drop, Register, LeaseTas
                              Report, Drain, Leave, RunDue, Rerun>;
 
 using Query = std::variant<Info, Wait, List, ListResults, ListEvents, ListWorkers, Audit, History,
-                           Heartbeat, Stats, FetchLeases>;
+                           Heartbeat, Stats, FetchAssigned>;
 
 }  // namespace quorate::service::task

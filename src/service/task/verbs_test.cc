@@ -79,7 +79,7 @@ std::vector<GoldenEncoding<Query>> queries() {
            "04"},
           {Heartbeat{"w", "p", Sequence(7), {kLeased}}, "080177017007010311ac02"},
           {Stats{}, "09"},
-          {FetchLeases{"w", "p", Sequence(7), Sequence(8)}, "0a017701700708"}};
+          {FetchAssigned{"w", "p", Sequence(7), Sequence(8)}, "0a017701700708"}};
 }
 
 std::vector<Answer> answers() {

@@ -107,7 +107,8 @@ class Fleet {
     if (last_[worker].none()) {
       return;  // its last LeaseTasks did not enable push
     }
-    const Answer answer = state_.query(FetchLeases{.worker = worker, .after = last_[worker]}, now_);
+    const Answer answer =
+        state_.query(FetchAssigned{.worker = worker, .after = last_[worker]}, now_);
     const LeaseResult* const taken = std::get_if<LeaseResult>(&answer);
     pushed_ += taken == nullptr ? 0 : taken->tasks.size();
     begin(worker, answer);

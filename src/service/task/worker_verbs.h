@@ -335,7 +335,7 @@ struct Heartbeat {
 
 // Fetches the tasks that were leased to a worker in push mode (see LeaseTasks). The leases have
 // sequence numbers, so the worker can safely repeat the query if a response is lost.
-struct FetchLeases {
+struct FetchAssigned {
   using Answer = LeaseResult;
   static constexpr Verb kVerb = {
       .name = "next",
@@ -361,7 +361,7 @@ struct FetchLeases {
   }
   [[nodiscard]] std::string subject() const { return subject_of(kLeases, pool, worker, after); }
   [[nodiscard]] static bool is_empty(const LeaseResult& answer) { return answer.tasks.empty(); }
-  bool operator==(const FetchLeases&) const = default;
+  bool operator==(const FetchAssigned&) const = default;
 };
 
 }  // namespace quorate::service::task
