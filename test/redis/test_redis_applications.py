@@ -53,10 +53,10 @@ def guarded(directory, declarations, count):
 
 
 def start(cluster):
-    before = {node: node.log_text().count("declared") for node in cluster.nodes.values()}
+    before = {node: node.log_text().count(" declared ") for node in cluster.nodes.values()}
     for node in before:
         node.start()
-    cluster.wait(lambda: "" if all(node.log_text().count("declared") > count
+    cluster.wait(lambda: "" if all(node.log_text().count(" declared ") > count
                                    for node, count in before.items()) else "not declared", 120)
     assert not any("refused=1" in node.log_text() for node in before)
     return cluster
