@@ -23,6 +23,7 @@ WARNING = re.compile(r":\d+: warning: ")
 # The estimated cost of an object file is this constant plus the size of the project files that it
 # includes.
 OBJECT_BYTES = 64_000
+BOOST_BYTES = 300_000  # the additional cost of a library or precompiled header of Boost
 SECONDS_BETWEEN_LINES = 20  # if the output is not a terminal
 SECONDS_TO_MEASURE = 20  # a shorter build has probably taken its objects from ccache
 
@@ -155,7 +156,7 @@ def plan(folder, targets, turn):
     rules = (folder / "build.ninja").read_text()
     sources = dict(re.findall(r"^build (\S+): CXX_COMPILER\S* (\S+)", rules, re.MULTILINE))
     return {line: cost_of(folder / sources.get(line.split()[-1], ""))
-            for line in lines if line.startswith(MARK + "Building")}
+            + BOOST_BYTES * ("boost" in line) for line in lines if line.startswith(MARK + "Building")}
 
 
 class Progress:
