@@ -17,7 +17,8 @@ from cluster import BINARY, IS_SANITIZED, SETTINGS, STEADY, Cluster
 LONG = os.environ.get("QUORATE_LONG") == "1"
 # Each pytest-xdist process runs one file at a time. The slowest files start first, so that none of
 # them is still running when the other processes are idle.
-LONGEST = ("test_benches", "test_stream_failures", "test_stream_jobs", "test_locks_failures",
+LONGEST = ("test_long_commands", "test_runner_plain", "test_runner_session",
+           "test_benches", "test_stream_failures", "test_stream_jobs", "test_locks_failures",
            "test_archive", "test_membership", "test_zones", "test_partitions", "test_outages",
            "test_fleet", "test_runner_pytest", "test_cache_backings", "test_workers", "test_queues",
            "test_tasks", "test_cache", "test_redis", "test_restarts", "test_stream_cluster",
@@ -30,6 +31,8 @@ MEMORY = "/dev/shm"
 MEMORY_BYTES_MIN = 3 << 30
 # Seconds. On an idle machine, every test of the gate takes less than a tenth of this.
 HANGS_AFTER = 600
+# ./dev test does not require these programs. A test that tries to start one is skipped.
+OPTIONAL_PROGRAMS = ("curl", "redis-cli", "redis-benchmark", "redis-server", "zsh")
 ASAN_OPTIONS = ":".join([
     "verify_asan_link_order=0",  # allows the library that machine.py preloads
     "handle_abort=1",  # GCC's UBSan writes only to stderr, so it aborts, and this reports the stack
@@ -108,8 +111,12 @@ def pytest_runtest_protocol(item):
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item):
+def pytest_runtest_makereport(item, call):
     report = yield
+    error = call.excinfo and call.excinfo.value
+    if isinstance(error, FileNotFoundError) and error.filename in OPTIONAL_PROGRAMS:
+        report.outcome = "skipped"
+        report.longrepr = (str(item.path), item.location[1], f"{error.filename} is not installed")
     item.failed = getattr(item, "failed", False) or report.failed
     return report
 

@@ -346,7 +346,7 @@ COMPLETIONS = [
     (["server", "--resp-l"], "--resp-listen"), (["config", "check", "--http-l"], "--http-listen"),
     (["dev", "--p"], "--port-offset"), (["top", "--c"], "--count"),
     (["restore", "--shift"], "--shift-ttls"), (["restore", "a.qb", "--a"], "--at"),
-    pytest.param(["bench", "e"], "embedded", marks=pytest.mark.soak),
+    (["bench", "e"], "embedded"), (["test", "vi"], "vitest"),
     (["completion", ""], "bash zsh"), (["help", "ke"], "keyspace"),
     (["help", "kv", "wat"], "watch"), (["kv", "get", "k"], "")]
 
