@@ -21,9 +21,10 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 MARK = "ninja finished: "
 WARNING = re.compile(r":\d+: warning: ")
 # The estimated cost of an object file is this constant plus the size of the project files that it
-# includes.
+# includes. Sources count several times, because code is generated for all of their functions.
 OBJECT_BYTES = 64_000
-BOOST_BYTES = 300_000  # the additional cost of a library or precompiled header of Boost
+SOURCE_WEIGHT = 8
+BOOST_BYTES = 800_000  # the additional cost of a library or precompiled header of Boost
 SECONDS_BETWEEN_LINES = 20  # if the output is not a terminal
 SECONDS_TO_MEASURE = 20  # a shorter build has probably taken its objects from ccache
 
@@ -145,7 +146,8 @@ def cost_of(source):
         new = set(read_source(pending.pop())[1]) - seen
         seen |= new
         pending += new
-    return OBJECT_BYTES + sum(read_source(path)[0] for path in seen)
+    return OBJECT_BYTES + sum(read_source(path)[0] * (SOURCE_WEIGHT if path.suffix == ".cc" else 1)
+                              for path in seen)
 
 
 def plan(folder, targets, turn):
