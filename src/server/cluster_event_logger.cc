@@ -73,7 +73,7 @@ void ClusterEventLogger::check_warnings(const http::ClusterStatus& status) {
   for (const std::string& warning : status.warnings) {
     seen[warning] = std::min(warnings_[warning], kStablePolls) + 1;
     if (seen[warning] == kStablePolls) {
-      log_.warning("layout", {{"what", warning}});
+      log_.warning("status", {{"what", warning}});
     }
   }
   warnings_ = std::move(seen);

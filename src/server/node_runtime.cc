@@ -249,7 +249,9 @@ Status NodeRuntime::reserve_descriptors() {
          {"for_peers", descriptors_.peers},
          {"http_connections_max", descriptors_.http_connections_max},
          {"resp_connections_max", descriptors_.resp_connections_max},
-         {"what", "the connection limits were lowered to fit the limit on file descriptors"}});
+         {"what",
+          "the connection limits were lowered to fit the limit on file descriptors; if you "
+          "need more connections, raise 'ulimit -n' or LimitNOFILE"}});
   }
   return Status::success();
 }

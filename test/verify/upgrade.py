@@ -59,8 +59,7 @@ def count_unequal(node):
     client = node.client(30)
     metrics = client.get("/metrics").body.decode()
     client.close()
-    names = "checksum_mismatches|states_unequal"  # earlier builds export the second
-    return int(re.search(rf"\nquorate_node_(?:{names})_total (\d+)", metrics)[1])
+    return int(re.search(r"\nquorate_node_checksum_mismatches_total (\d+)", metrics)[1])
 
 
 def in_random_context(words):

@@ -70,8 +70,7 @@ Result<Identity> decode_identity(std::string_view bytes) {
     return Status(
         Code::kCorrupted,
         "the data directory was written by an earlier build, in a log format that is no longer "
-        "supported; run 'quorate kv export' with that build, and import the keys into a new "
-        "cluster");
+        "supported; keep using that build, or start a new cluster in an empty directory");
   }
   Identity identity;
   identity.cluster_id = reader.u64();
