@@ -158,7 +158,8 @@ def plan(folder, targets, turn):
     rules = (folder / "build.ninja").read_text()
     sources = dict(re.findall(r"^build (\S+): CXX_COMPILER\S* (\S+)", rules, re.MULTILINE))
     return {line: cost_of(folder / sources.get(line.split()[-1], ""))
-            + BOOST_BYTES * ("boost" in line) for line in lines if line.startswith(MARK + "Building")}
+            + BOOST_BYTES * ("boost" in line)
+            for line in lines if line.startswith(MARK + "Building")}
 
 
 class Progress:

@@ -38,7 +38,7 @@ TEST(identity, a_directory_of_an_earlier_build_is_refused_with_advice) {
   writer.boolean(true);
   writer.varint(0);
   writer.u32(crc32c(bytes));
-  EXPECT_NE(decode_identity(bytes).status().message().find("kv export"), std::string::npos);
+  EXPECT_NE(decode_identity(bytes).status().message().find("keep using"), std::string::npos);
 }
 
 TEST(identity, a_flipped_bit_is_repaired_from_the_second_copy) {

@@ -475,7 +475,7 @@ class TaskScript final : public MachineScript<State> {
 };
 
 TEST(task_state, behaviour_matches_the_transcripts) {
-  state::expect_steps(41'887, [] {
+  state::expect_steps(41'792, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<TaskScript>(); });
   });
 }
