@@ -56,6 +56,12 @@ groups:
         annotations:
           summary: "More than 0.1 % of the requests fail"
           action: "The error panels of the dashboards show the failing routes, commands and nodes."
+      - alert: QuorateTooLarge
+        expr: increase(quorate_resp_too_large_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Redis commands on {{ $labels.instance }} fail with TOOLARGE, and so will their retries"
+          action: "The client's error names the limit, and failed_calls in INFO commandstats shows the command; see docs/guide/redis.md#large-data."
       - alert: QuorateSlowWrites
         expr: |
           histogram_quantile(0.95, sum by (le, instance)

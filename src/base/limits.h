@@ -145,9 +145,12 @@ inline constexpr uint64_t kKvEntryWorkBytesMax = 2 * kKvWorkBytesMax;
 // The maximum size of a set member, a sorted set member, or a hash field name. Each is stored as
 // part of a key in the state machine's table.
 inline constexpr size_t kRedisMemberBytesMax = 1024 * 1024;
-// The maximum total size of the values in the reply to a Redis command, transaction or script. The
-// reply must fit into one frame between nodes.
+// The maximum size of the reply to a Redis write, a transaction that writes, or a script. The reply
+// must fit into one frame between nodes.
 inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;
+// The maximum size of the reply to a Redis read, or to a transaction that only reads. The partition
+// serves no other request while its leader builds the reply (resp/large_replies.h).
+inline constexpr size_t kRedisReadReplyBytesMax = 128 * 1024 * 1024;
 // The maximum size of a MATCH or PSUBSCRIBE pattern. The time to match a name grows with the length
 // of the pattern.
 inline constexpr size_t kRedisPatternBytesMax = 4 * 1024;
@@ -249,11 +252,11 @@ inline constexpr size_t kRespOutputBytesMax = 1024 * 1024;
 // The maximum number of commands in flight for one connection. Further commands wait in its input
 // buffer.
 inline constexpr size_t kRespInFlightMax = 4'096;
-// The maximum number of commands queued by one MULTI. resp/transaction.cc limits their size.
-inline constexpr size_t kRespQueuedMax = 10'000;
-// The maximum number of SCAN cursors that a node remembers for all its clients. Clients get only a
-// number, so the node must store the key at which each scan continues.
-inline constexpr size_t kRespCursorsMax = 4'096;
+// The maximum memory for the cursors of a node's unfinished SCANs. Clients get only a number, so
+// the node must store the key at which each scan continues.
+inline constexpr size_t kRespCursorBytesMax = 32 * 1024 * 1024;
+// The number of SCAN cursors that stay valid after their use, so that a client can repeat a call.
+inline constexpr size_t kRespUsedCursorsMax = 4'096;
 // The maximum size of a Redis client's connection name and library name. They appear in CLIENT
 // LIST, and stay in memory until the connection is closed.
 inline constexpr size_t kRespNameBytesMax = 256;

@@ -119,6 +119,11 @@ struct RedisBatchResult {
     // remaining commands as a write.
     kWrites = 2,   // the next command needs to change the state
     kTooLong = 3,  // the next command needs more time, so the leader must run it speculatively
+
+    // These two only occur with RedisBatch::accepts_large_reply. The next command is a read with a
+    // large reply, and the sender must resend it at the start of a speculative batch.
+    kLargeReply = 4,
+    kNoReplyMemory = 5,  // the leader has no memory for that reply now
   };
   Outcome end = Outcome::kDone;
   bool held = true;                  // false if a WATCHed key has changed or a compare has failed
@@ -141,6 +146,9 @@ struct RedisBatchResult {
   // in a query.
   Revision first_revision = {};
   std::vector<redis::ScriptCallCount> script_calls = {};
+  // If not zero, `replies` is empty, and the answering node keeps them under this id. See
+  // large_reply.h.
+  uint64_t large_reply_id = 0;
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -154,6 +162,7 @@ struct RedisBatchResult {
     io("destructive", self.destructive);
     io("first_revision", self.first_revision);
     io("script_calls", self.script_calls);
+    io("large_reply_id", self.large_reply_id);
     if (self.end == Outcome::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);
@@ -206,6 +215,6 @@ void encode(const PutResult& written, std::string& out);
 }  // namespace quorate::kv
 
 template <>
-inline constexpr std::array<std::string_view, 4>
-    quorate::verb::kNamesOf<quorate::kv::RedisBatchResult::Outcome> = {"done", "blocked", "writes",
-                                                                       "too_long"};
+inline constexpr std::array<std::string_view, 6>
+    quorate::verb::kNamesOf<quorate::kv::RedisBatchResult::Outcome> = {
+        "done", "blocked", "writes", "too_long", "large_reply", "no_reply_memory"};

@@ -16,15 +16,15 @@
 #include "base/shrink.h"
 #include "kv/key_command_executor.h"
 #include "redis/messages.h"
+#include "redis/reply_allowance.h"
 #include "verb/bytes.h"
 #include "verb/call.h"
 
 namespace quorate::kv {
 namespace {
 
-// A batch of pipelined commands (a RedisBatch) stops early once its replies exceed this size. The
-// client's node then sends the remaining commands in a new batch.
-constexpr size_t kPipelineReplyBytes = 1024 * 1024;
+using redis::kPipelineReplyBytes;
+
 // A speculative command, such as a script, runs only on the leader. The leader records the writes
 // and replies, and proposes them as a single command. This limit on their total size keeps that
 // command below the maximum size of a request.
@@ -133,7 +133,34 @@ void configure_session(const RedisBatch& run, redis::BatchContext& session) {
 
 bool may_commit(RedisBatchResult::Outcome outcome) {
   return outcome == RedisBatchResult::Outcome::kDone ||
-         outcome == RedisBatchResult::Outcome::kBlocked;
+         outcome == RedisBatchResult::Outcome::kBlocked ||
+         outcome == RedisBatchResult::Outcome::kLargeReply ||
+         outcome == RedisBatchResult::Outcome::kNoReplyMemory;
+}
+
+RedisBatchResult::Outcome early_end_of(redis::Outcome outcome) {
+  switch (outcome) {
+    case redis::Outcome::kWrites: return RedisBatchResult::Outcome::kWrites;
+    case redis::Outcome::kLargeReply: return RedisBatchResult::Outcome::kLargeReply;
+    default: return RedisBatchResult::Outcome::kTooLong;
+  }
+}
+
+// True if the batch is a transaction that only reads, or a pipeline that begins with a read. A
+// large reply can get lost, so the commands that have produced it must be safe to repeat.
+bool may_have_large_reply(const RedisBatch& run, bool held) {
+  std::vector<std::string_view> words;
+  std::string error;
+  for (Reader reader(held ? run.commands : run.otherwise); redis::read_command(reader, words);) {
+    const redis::Command* const command = redis::find_command(words, error);
+    if (command == nullptr || !command->is_plain_read()) {
+      return false;
+    }
+    if (run.kind != RedisBatch::Kind::kAtomic) {
+      break;
+    }
+  }
+  return true;
 }
 
 }  // namespace
@@ -172,7 +199,8 @@ redis::Outcome RedisExecutor::read(const RedisBatch& run, redis::Arguments words
                               .db = run.db,
                               .level = run.level,
                               .seed = run.seed,
-                              .steps_max = limits::kRedisReadStepsMax};
+                              .steps_max = limits::kRedisReadStepsMax,
+                              .defers_large_reply = run.accepts_large_reply};
   const redis::Outcome outcome = redis::execute(session, words, reply);
   if (outcome == redis::Outcome::kDone) {
     lookups += session.lookups;
@@ -315,6 +343,29 @@ Result<RedisBatchResult> RedisExecutor::perform(const RedisBatch& run,
   if (session.store != nullptr) {
     ran.first_revision = log_.revision().next();
   }
+  if (run.accepts_large_reply && session.effects != nullptr && large_replies_ != nullptr &&
+      may_have_large_reply(run, ran.held)) {
+    RETURN_IF_ERROR(run_large_read(run, session, reply, ran));
+  } else {
+    RETURN_IF_ERROR(run_commands(run, session, reply, ran));
+  }
+  if (ran.end == RedisBatchResult::Outcome::kNoReplyMemory ||
+      (run.kind == RedisBatch::Kind::kAtomic && ran.end != RedisBatchResult::Outcome::kDone)) {
+    return RedisBatchResult{.end = ran.end, .db = run.db};
+  }
+  if (session.blocked.has_value() && !replies_.starts_with('-')) {
+    describe_wait(*session.blocked, ran);
+  }
+  ran.db = session.db;
+  ran.revision = log_.revision();
+  ran.replies = replies_;
+  ran.has_unacked_pop = has_unacked_pop_;
+  ran.lookups = session.lookups;
+  return ran;
+}
+
+Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& session,
+                                   redis::ReplyWriter& reply, RedisBatchResult& ran) {
   const bool is_atomic = run.kind == RedisBatch::Kind::kAtomic;
   const uint64_t work_max =
       keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
@@ -337,35 +388,45 @@ Result<RedisBatchResult> RedisExecutor::perform(const RedisBatch& run,
       session.changed_bytes = 0;
     }
     const size_t begin = replies_.size();
-    const redis::Outcome outcome = step(session, reply);
+    // A read is deferred unless it is already in the place where it could get the higher limit: at
+    // the start of a speculative batch. A transaction that writes never gets that limit.
+    const bool is_last_attempt =
+        is_atomic ? session.store != nullptr : session.effects != nullptr && ran.sizes.empty();
+    session.defers_large_reply = run.accepts_large_reply && !is_last_attempt;
+    const redis::Outcome outcome = step(session, reply, ran.sizes.size());
     if (Status limit = std::exchange(session.limit, {}); is_atomic && !limit.ok()) {
       return limit;
     }
     const bool is_stopped = outcome == redis::Outcome::kStopped;
     if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
-      ran.end = outcome == redis::Outcome::kWrites ? RedisBatchResult::Outcome::kWrites
-                                                   : RedisBatchResult::Outcome::kTooLong;
-      if (is_atomic) {
-        return RedisBatchResult{.end = ran.end, .db = run.db};
-      }
+      ran.end = early_end_of(outcome);
       break;
     }
     ran.sizes.push_back(replies_.size() - begin);
-    if (!is_atomic &&
-        (is_stopped || reply.weight() + (session.effects == nullptr ? 0 : effects_.size()) >
-                           kPipelineReplyBytes)) {
+    if (is_atomic) {
+      continue;
+    }
+    const size_t bytes = reply.weight() + (session.effects == nullptr ? 0 : effects_.size());
+    if (is_stopped || reply.is_full() || bytes > kPipelineReplyBytes) {
       break;
     }
+    reply.set_limit(limits::kRedisReplyBytesMax, nullptr);  // only the first reply may be large
   }
-  if (session.blocked.has_value() && !replies_.starts_with('-')) {
-    describe_wait(*session.blocked, ran);
+  return Status::success();
+}
+
+Status RedisExecutor::run_large_read(const RedisBatch& run, redis::BatchContext& session,
+                                     redis::ReplyWriter& reply, RedisBatchResult& ran) {
+  LargeReplyBuilder builder(*large_replies_, reply, session.yielder);
+  const Status status = run_commands(run, session, reply, ran);
+  if (status.ok() && ran.end == RedisBatchResult::Outcome::kDone) {
+    ran.large_reply_id = builder.finish();
   }
-  ran.db = session.db;
-  ran.revision = log_.revision();
-  ran.replies = replies_;
-  ran.has_unacked_pop = has_unacked_pop_;
-  ran.lookups = session.lookups;
-  return ran;
+  if (!builder.lacks_memory()) {
+    return status;
+  }
+  ran.end = RedisBatchResult::Outcome::kNoReplyMemory;
+  return Status::success();
 }
 
 void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, RedisBatchResult& ran) {
@@ -381,8 +442,10 @@ void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, RedisBatc
 // Runs the Redis command in words_. If only the leader runs it, as with a script, its writes and
 // its reply are replicated afterwards, and must fit into one Raft proposal. Their size is only
 // known afterwards, so the command is undone if they turn out too large.
-redis::Outcome RedisExecutor::step(redis::BatchContext& session, redis::ReplyWriter& reply) {
-  if (session.effects == nullptr) {
+redis::Outcome RedisExecutor::step(redis::BatchContext& session, redis::ReplyWriter& reply,
+                                   size_t earlier_replies) {
+  const bool is_large_read = reply.weight_max() > limits::kRedisReplyBytesMax;
+  if (session.effects == nullptr || is_large_read) {
     return redis::execute(session, words_, reply);
   }
   const redis::ReplyWriter::Savepoint mark = reply.mark();
@@ -390,7 +453,8 @@ redis::Outcome RedisExecutor::step(redis::BatchContext& session, redis::ReplyWri
   const redis::DbIndex effects_db = session.effects_db;
   undo_.begin();
   const redis::Outcome outcome = redis::execute(session, words_, reply);
-  if (effects_.size() + replies_.size() <= kSpeculationBytesMax) {
+  // The answer also has the length of each reply, which takes about one byte.
+  if (effects_.size() + replies_.size() + earlier_replies <= kSpeculationBytesMax) {
     undo_.end();
     return outcome;
   }
@@ -459,6 +523,7 @@ void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& contex
   const Answer answer = command.ok() ? apply(*command) : Answer(command.status());
   result = {.changes = keys_.digest() != before};
   kv::encode(answer, result.answer);
+  reuse(replies_);
   RedisBatch effects{.kind = RedisBatch::Kind::kEffects,
                      .commands = effects_,
                      .digest = digest_,

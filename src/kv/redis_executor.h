@@ -27,6 +27,7 @@
 #include <vector>
 
 #include "kv/key_store.h"
+#include "kv/large_reply.h"
 #include "kv/undo.h"
 #include "redis/interpreter.h"
 
@@ -38,6 +39,7 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   struct Options {
     MakeInterpreter make_interpreter = nullptr;
     redis::WorkBudget budget = {};
+    LargeReplyStore* large_replies = nullptr;
   };
   RedisExecutor(KeyStore& keys, ChangeSequencer& log, RedisRows& rows, UndoLog& undo,
                 const Options& options)
@@ -46,7 +48,8 @@ class RedisExecutor final : private KeyStore::EventPublisher {
         rows_(rows),
         undo_(undo),
         make_interpreter_(options.make_interpreter),
-        budget_(options.budget) {
+        budget_(options.budget),
+        large_replies_(options.large_replies) {
     keys.set_publisher(this);
   }
 
@@ -90,11 +93,17 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   // limit; the caller must then undo its changes.
   [[nodiscard]] Result<RedisBatchResult> perform(const RedisBatch& run,
                                                  redis::BatchContext& session);
+  // These two are the parts of perform() that run the commands, and record the outcome in `ran`.
+  [[nodiscard]] Status run_commands(const RedisBatch& run, redis::BatchContext& session,
+                                    redis::ReplyWriter& reply, RedisBatchResult& ran);
+  [[nodiscard]] Status run_large_read(const RedisBatch& run, redis::BatchContext& session,
+                                      redis::ReplyWriter& reply, RedisBatchResult& ran);
   void describe_wait(const redis::BlockedResult& blocked, RedisBatchResult& ran);
   [[nodiscard]] bool is_entry_full() const;
   [[nodiscard]] uint64_t decompressed_by_compares(const RedisBatch& run, Stamp now) const;
   [[nodiscard]] bool conditions_hold(const RedisBatch& run, Stamp now) const;
-  [[nodiscard]] redis::Outcome step(redis::BatchContext& session, redis::ReplyWriter& reply);
+  [[nodiscard]] redis::Outcome step(redis::BatchContext& session, redis::ReplyWriter& reply,
+                                    size_t earlier_replies);
   [[nodiscard]] Answer replay(const RedisBatch& effects, const ApplyContext& context);
   void run_quietly(redis::BatchContext& session, std::string_view commands);
 
@@ -118,6 +127,7 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   UndoLog& undo_;
   const MakeInterpreter make_interpreter_;
   const redis::WorkBudget budget_;
+  LargeReplyStore* const large_replies_;
   std::unique_ptr<redis::Interpreter> interpreter_;
 
   Yielder* yielder_ = nullptr;  // lets the current command pause; may be null

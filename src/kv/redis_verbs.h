@@ -19,6 +19,8 @@ namespace quorate::kv {
 inline constexpr Rule kDbNumber = {.max = redis::kDatabases - 1};
 inline constexpr Rule kPopId = {.max = 32};
 inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId};
+// The size limit of a transaction keeps the number of its watched keys below this.
+inline constexpr Rule kWatchedKeys = {.max = 256 * 1024};
 
 // A batch of Redis commands, sent to a group as one command or query: a single command, a MULTI
 // transaction, or part of a client's pipeline. No other client's command runs in between.
@@ -93,6 +95,8 @@ struct RedisBatch {
   // level.
   uint8_t level = state::kFirstLevel;
   bool is_clock_skewed = false;  // set by Api::run(); see redis::BatchContext::is_clock_skewed
+  // True if the sender can fetch a reply that does not fit into the answer (large_reply.h).
+  bool accepts_large_reply = false;
 
   [[nodiscard]] FieldError error() const;
   // Checks that this release supports the format level `level`, and that all commands exist at that
@@ -120,13 +124,14 @@ struct RedisBatch {
     io("seed", self.seed);
     io("access", self.access);
     io("is_clock_skewed", self.is_clock_skewed);
+    io("accepts_large_reply", self.accepts_large_reply);
     if (self.is_speculative) {
       io("growth", self.growth);
       io("client", self.client);
       io("user", self.user);
     }
     if (self.kind == Kind::kAtomic) {
-      io("watched", self.watched, kTxnPart);
+      io("watched", self.watched, kWatchedKeys);
       io("compares", self.compares, kTxnPart);
       io("otherwise", self.otherwise);
     } else if (self.kind == Kind::kBlocking) {

@@ -31,7 +31,7 @@ State::State(const Options& options)
       log_(options.history_bytes_max),
       redis_(std::make_unique<RedisExecutor>(
           keys_, log_, rows_, undo_,
-          RedisExecutor::Options{options.make_interpreter, options.budget})),
+          RedisExecutor::Options{options.make_interpreter, options.budget, options.large_replies})),
       cleanup_items_(options.cleanup_items) {}
 
 State::~State() = default;

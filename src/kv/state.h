@@ -45,6 +45,7 @@
 
 namespace quorate::kv {
 
+class LargeReplyStore;
 class RedisExecutor;
 
 class State : public VerbMachineBase<Command, Query, Answer>, private Table::RestoreObserver {
@@ -57,7 +58,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
     // The factory for the Lua interpreter. It is called when this replica first runs a script as
     // the leader. Without a factory, scripts are rejected.
     std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
-    redis::WorkBudget budget = {};  // must be the same on all replicas
+    redis::WorkBudget budget = {};             // must be the same on all replicas
+    LargeReplyStore* large_replies = nullptr;  // if null, reads have the reply limit of writes
   };
   State() : State(Options{}) {}
   explicit State(const Options& options);

@@ -108,7 +108,8 @@ namespace {
 // A connection lets other connections run after this many requests, or earlier if its responses are
 // large.
 constexpr int kRequestsAtOnce = 32;
-constexpr size_t kLingerBytesMax = 4 * 1024 * 1024;
+// Most clients read the error for an oversized request only after they have sent all of it.
+constexpr size_t kLingerBytesMax = 512 * 1024 * 1024;
 constexpr Duration kLingerTimeout = Duration::seconds(2);
 
 }  // namespace
@@ -339,7 +340,7 @@ bool Connection::hold_output(size_t wanted) {
 }
 
 bool Connection::has_room_for(size_t bytes) {
-  const bool has_room = hold_output(output_bytes() + expected_bytes_ + bytes);
+  const bool has_room = hold_output(output_memory_bytes() + expected_bytes_ + bytes);
   count_output();
   return has_room;
 }
@@ -353,7 +354,7 @@ bool Connection::has_delivered(uint64_t bytes) {
 }
 
 bool Connection::is_stuck(Instant now) const {
-  return writing_ && output_bytes() > ByteBudget::kFreeBytes &&
+  return writing_ && output_memory_bytes() > ByteBudget::kFreeBytes &&
          write_deadline_ - all_->limits().write_timeout + kStuckTime <= now;
 }
 
@@ -373,7 +374,7 @@ void Connection::flush() {
     return;
   }
   // Check the budget even during a write, which never ends if the client has stopped reading.
-  if (!hold_output(output_bytes())) {
+  if (!hold_output(output_memory_bytes())) {
     // The server has no memory for these responses. An error response could be wrong, because the
     // requests may have been executed, so close the connection.
     close();
@@ -390,6 +391,7 @@ void Connection::flush() {
     output_.sent(size);
     written_ += size;
     all_->traffic.sent += size;
+    count_output();
   }
   if (output_.bytes() > 0) {
     write();

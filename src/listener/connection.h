@@ -53,6 +53,8 @@ class OutputBuffer {
   void add_shared(std::shared_ptr<const std::string> bytes);
 
   [[nodiscard]] size_t bytes() const;
+  // The bytes that were sent but still take memory, because a piece is freed only as a whole.
+  [[nodiscard]] size_t retained_bytes() const { return offset_; }
   // True if the output is a single buffer, which first() returns.
   [[nodiscard]] bool is_single() const { return pieces_.size() == 1; }
 
@@ -120,6 +122,11 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] size_t input_room() const { return input_.size() - input_bytes(); }
   // The size of the responses that the client has not read yet.
   [[nodiscard]] size_t output_bytes() const { return early_bytes_ + output_.bytes(); }
+  [[nodiscard]] size_t output_memory_bytes() const {
+    return output_bytes() + output_.retained_bytes();
+  }
+  // True if the client has stopped reading, and its responses count against the server's budget.
+  [[nodiscard]] bool is_stuck(Instant now) const;
   // output_end() is the total number of bytes that were ever added to the output. has_delivered()
   // is true if the client's TCP stack has acknowledged the first `bytes` of them.
   [[nodiscard]] uint64_t output_end() const { return written_ + output_.bytes(); }
@@ -184,7 +191,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] OutputBuffer& output() { return output_; }
   // Updates this connection's share of the server's output budget, to cover the unsent responses
   // and the estimated size of the responses in progress.
-  void count_output() { (void)output_share_.hold(output_bytes() + expected_bytes_); }
+  void count_output() { (void)output_share_.hold(output_memory_bytes() + expected_bytes_); }
   // True if the connection has stopped reading because the server's budget for input is used up.
   [[nodiscard]] bool awaits_input_memory() const { return awaits_input_memory_; }
   [[nodiscard]] bool is_writing() const { return writing_; }
@@ -220,7 +227,6 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] bool can_take() const { return is_open() && !is_full() && may_take(); }
   [[nodiscard]] bool hold_input() { return input_share_.hold(input_.size() + request_bytes()); }
   [[nodiscard]] bool hold_output(size_t wanted);
-  [[nodiscard]] bool is_stuck(Instant now) const;
   void queue_up();
   void make_room();
   void on_read(const IoError& error, size_t size);

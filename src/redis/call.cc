@@ -25,7 +25,6 @@ struct CommandAborted {
 // stack takes about ten microseconds.
 constexpr uint64_t kExceptionSteps = 100;
 
-constexpr char kReplyTooLarge[] = "TOOLARGE the response would have more than 15 MiB; ask for less";
 constexpr char kWasStopped[] =
     "ERR the command was stopped, or ran for more than 5 seconds; it has changed nothing";
 constexpr char kTooManySteps[] =
@@ -63,6 +62,26 @@ Status limit_in(std::string_view error) {
   return Status();
 }
 
+// Says how to get the data of a reply that is too large.
+std::string_view paging_advice(const Command& command) {
+  static constexpr std::pair<std::string_view, std::string_view> kAdviceByGroupOrName[] = {
+      {"hash", "read the hash in pages with HSCAN"},
+      {"set", "read the set in pages with SSCAN"},
+      {"sorted-set", "read the sorted set in pages with ZSCAN or ZRANGE"},
+      {"list", "read the list in pages with LRANGE"},
+      {"stream", "read the stream in pages with XRANGE and COUNT"},
+      {"string", "read fewer keys with each MGET or MULTI"},
+      {"keys", "read the keys in pages with SCAN, outside a MULTI or script"},
+      {"sort", "read the result in pages with LIMIT"},
+      {"sort_ro", "read the result in pages with LIMIT"}};
+  for (const auto& [subject, advice] : kAdviceByGroupOrName) {
+    if (subject == command.group || (command.group == "generic" && subject == command.name)) {
+      return advice;
+    }
+  }
+  return "ask for less";
+}
+
 void add_effect(BatchContext& session, Arguments arguments) {
   if (session.effects_db != session.db) {
     const std::string db = std::to_string(session.db);
@@ -94,7 +113,7 @@ void perform(BatchContext& session, const Command& command, Arguments arguments,
   }
   command.function(call);
   Call::require_ok(session.limit);
-  Call::require(!reply.is_full(), kReplyTooLarge);
+  call.require_reply_room();
   // Only the leader runs a script, and the log gets the commands that changed data. Record this
   // command for that purpose, unless it is itself a command like EVAL (kSpeculative), whose nested
   // commands have been recorded already.
@@ -236,11 +255,13 @@ Outcome Call::run(Arguments words, ReplyWriter& out) noexcept {
   if (is_destructive(inner->flags) && std::ranges::count(session.destructive, inner->name) == 0) {
     session.destructive.push_back(inner->name);
   }
-  // Nested commands never block.
+  // Nested commands never block, and cannot be run again by themselves.
   const bool may_block = std::exchange(session.may_block, false);
+  const bool defers_large_reply = std::exchange(session.defers_large_reply, false);
   const size_t begin = out.out().size();
   const Outcome outcome = execute(session, *inner, words, out);
   session.may_block = may_block;
+  session.defers_large_reply = defers_large_reply;
   if (is_counted) {
     ScriptCallCount& calls = script_calls_of(session, *inner, words);
     ++calls.executed;
@@ -337,6 +358,17 @@ void Call::require_string_size(uint64_t bytes) {
   require(bytes <= limits::kValueBytesMax, "TOOLARGE a string has at most 8 MiB");
 }
 
+void Call::require_reply_room(size_t bytes) const {
+  if (reply.weight() + bytes <= reply.weight_max()) {
+    return;
+  }
+  if (session.defers_large_reply && command.is_plain_read()) {
+    end_like(Outcome::kLargeReply);
+  }
+  fail("TOOLARGE the response would have more than " + std::to_string(reply.weight_max() >> 20) +
+       " MiB; " + std::string(paging_advice(command)));
+}
+
 void Call::end_like(Outcome outcome) {
   throw CommandAborted{outcome, outcome == Outcome::kStopped ? kWasStopped : ""};
 }
@@ -350,7 +382,7 @@ uint64_t Call::random() {
 }
 
 void Call::pause() {
-  require(!reply.is_full(), kReplyTooLarge);
+  require_reply_room();
   if (session.steps > session.steps_max) {
     // The command has exceeded its work budget. A write fails with TOOLARGE. A read does not fail:
     // the outcome kTooLong makes it run again on the write path. That path has a much larger

@@ -124,6 +124,8 @@ struct BatchContext {
   uint64_t steps_max = UINT64_MAX;
   uint64_t memory_bytes_max = UINT64_MAX;
   bool may_block = false;  // false in transactions and scripts
+  // If true, a plain read whose reply is over the limit ends with kLargeReply instead of an error.
+  bool defers_large_reply = false;
   // True if the group's time (`now`) is far from the system clocks. Absolute expiry times, as in
   // EXPIREAT, would then take effect at the wrong moment, and are refused. The client's node
   // decides this, and the log carries its decision to all replicas.
@@ -161,6 +163,10 @@ enum class Outcome : uint8_t {
   // null). No reply was written, and the caller must run the command again as a write.
   kWrites,   // it needs to change the state
   kTooLong,  // it needs more than BatchContext::steps_max, or an interpreter
+
+  // No reply was written, and the caller must run the read again with a higher limit for its reply.
+  // See BatchContext::defers_large_reply.
+  kLargeReply,
 };
 // Runs a command, and appends its reply.
 [[nodiscard]] Outcome execute(BatchContext& session, Arguments arguments, ReplyWriter& reply);
@@ -220,6 +226,8 @@ class Call {
   }
   static void require_ok(const Status& status);
   static void require_string_size(uint64_t bytes);
+  // Ends the command if its reply is over the limit, or would be with `bytes` more.
+  void require_reply_room(size_t bytes = 0) const;
   // Aborts this command with `outcome`. Call it when run() returns an outcome other than kDone for
   // a nested command.
   [[noreturn]] static void end_like(Outcome outcome);

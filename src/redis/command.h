@@ -213,6 +213,8 @@ struct Command {
   std::span<const Command> subcommands = {};  // named without the parent: "create"
 
   [[nodiscard]] bool may_change() const { return (flags & (kWrite | kMayReplicate)) != 0; }
+  // True if the command neither changes the state nor runs a script.
+  [[nodiscard]] bool is_plain_read() const { return !may_change() && (flags & kRunsLua) == 0; }
   // Appends the keys that this call uses, and the rights that it needs on them, to `uses`.
   // REQUIRES: the arguments match the arity.
   void add_keys(Arguments arguments, KeyUses& uses) const;

@@ -22,6 +22,7 @@
 namespace quorate::resp {
 
 class Connection;
+class LargeReplies;
 
 struct Backend {
   // The revisions that one request has written in a Raft group.
@@ -51,6 +52,7 @@ struct Backend {
   const env::Clock& clock;
   env::Timer& timer;
   listener::Authenticator* gate = nullptr;  // null if access control is off
+  LargeReplies* large_replies = nullptr;    // if null, reads have the reply limit of writes
   Duration idle_timeout = {};               // for connections; zero means no timeout
   // Called when subscribers were disconnected because they would have missed messages. May be
   // empty.

@@ -482,7 +482,7 @@ Pipeline& Client::pipeline_of(GroupId group) {
 // command to the Raft group, which happens in these cases:
 // - This node has no replica that can serve the requested consistency level.
 // - An earlier command to the group is still in flight.
-// - The command turns out to write or to take long.
+// - The command turns out to write, to take long, or to have a large reply.
 // - Such reads have already made this turn of the event loop long. The group queues reads fairly.
 bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group) {
   constexpr Duration kReadTimePerTurn = Duration::millis(10);
@@ -499,6 +499,7 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
   kv::RedisBatch run{
       .keyspace = keyspace(), .db = scope_.db(), .seed = context_.random_state += 1 << 20};
   run.level = context_.active_level();
+  run.accepts_large_reply = context_.large_replies != nullptr;
   if ((entry.command->flags & kReadsOtherKeys) != 0) {
     run.access = context_.kv.access_of(caller(), keyspace(), 0, false);
   }
@@ -607,7 +608,7 @@ void Client::block(const redis::Command& command, Arguments arguments, Route rou
                                                                  std::string_view bytes) {
     blocked_.reset();
     finish(ticket, status, NoResponsePolicy::kClose,
-           [&](ReplyWriter& reply) { reply.out().append(bytes); });
+           [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
   };
   const auto pop = std::make_shared<BlockedPop>(deps, command, on_blocked, done);
   blocked_ = pop;
@@ -713,7 +714,8 @@ Client::Answered Client::reply_to(ReplyTicket ticket) {
   const NoResponsePolicy reaction =
       options_.need_log() ? NoResponsePolicy::kReplyWithError : NoResponsePolicy::kClose;
   return [this, ticket, reaction](const Status& status, std::string_view bytes) {
-    finish(ticket, status, reaction, [&](ReplyWriter& reply) { reply.out().append(bytes); });
+    finish(ticket, status, reaction,
+           [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
   };
 }
 

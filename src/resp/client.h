@@ -63,6 +63,7 @@ class Client final : public Session {
   // ---- Session ----------------------------------------------------------------------------------
   [[nodiscard]] AcceptResult take_command(Arguments arguments) override;
   [[nodiscard]] bool send_gathered() override;
+  void on_oversized_command() override { transaction_.abort(); }
   void on_gone() override;
   void on_sweep() override;
   void on_error(std::string_view command, std::string_view text) override;

@@ -103,7 +103,9 @@ TEST(resp, keys_and_command_replies_larger_than_15_mib_are_refused) {
   put_keys(rig, 4'100, 4'000);
   rig.ask("KEYS *");
   rig.run();
-  EXPECT_EQ(rig.peer("a").hear(), kReplyTooLarge);
+  EXPECT_EQ(
+      rig.peer("a").hear(),
+      "-TOOLARGE the response would have more than 15 MiB; read the keys in pages with SCAN\r\n");
   EXPECT_EQ(rig.ask("PING"), "+PONG\r\n");
 }
 
@@ -133,7 +135,7 @@ TEST(resp, every_command_that_runs_on_the_event_loop_has_a_limit_of_arguments) {
     const CommandSpec& row = *entry->row;
     const ExecutionKind routing = row.action.routing;
     if (row.arity < 0 && entry->subcommands.empty() && entry->name != "kv.txn" &&
-        routing != ExecutionKind::kPrefix &&
+        entry->name != "watch" && routing != ExecutionKind::kPrefix &&
         (routing == ExecutionKind::kBlocking || !row.action.is_in_machine())) {
       arguments[0] = entry->name;
       ASSERT_EQ(client.take_command(arguments), Session::AcceptResult::kYes);

@@ -5,6 +5,7 @@
 
 #include "resp/client.h"
 #include "resp/families.h"
+#include "resp/large_replies.h"
 
 namespace quorate::resp {
 
@@ -38,6 +39,12 @@ Frontend::Frontend(const Dependencies& deps, Options options)
       entry->rejected += calls.denied;
     }
   };
+  context_.large_replies = options.large_replies;
+  if (options.large_replies != nullptr) {
+    options.large_replies->share_budget(server_.output_budget(), context_.lifetime.guard([this] {
+      server_.close_stuck_clients();
+    }));
+  }
   context_.begun = deps.clock.now();
   const auto wall = static_cast<uint64_t>(deps.clock.wall().micros());
   context_.random_state = wall;

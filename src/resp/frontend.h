@@ -44,6 +44,8 @@ class Frontend {
     // If not empty, the port is a Sentinel for masters with these names. Dependencies::commands
     // must then be sentinel_families().
     std::vector<std::string> sentinel_names = {};
+    // The store that this node's state machines use. It may be null, and must outlive the Frontend.
+    LargeReplies* large_replies = nullptr;
   };
   Frontend(const Dependencies& deps, Options options);
   ~Frontend();

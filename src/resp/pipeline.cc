@@ -2,12 +2,14 @@
 #include "resp/pipeline.h"
 
 #include <algorithm>
+#include <numeric>
 #include <utility>
 
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "base/shrink.h"
 #include "resp/command.h"
+#include "resp/large_replies.h"
 #include "state/slots.h"
 
 namespace quorate::resp {
@@ -59,7 +61,7 @@ void CommandBatch::add(const redis::Command& command, Arguments arguments) {
   // command, which depends on the machine's libm. If the batch writes, only the leader runs it, and
   // replicates the effects. A batch of geo reads replicates nothing, so it stays a query.
   has_speculative = has_speculative || (command.flags & kSpeculative) != 0;
-  writes = writes || (command.flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
+  writes = writes || !command.is_plain_read();
   is_put = (command.flags & kPut) != 0 && arguments.size() == 3;
 }
 
@@ -228,18 +230,16 @@ void Pipeline::send() {
                      ? kv::RedisBatch::GrowthPolicy::kToDrain
                      : kv::RedisBatch::GrowthPolicy::kNone;
   }
+  // The group stores the answer to a ONCE command for retries, but a large reply is not kept.
+  run.accepts_large_reply = backend_.large_replies != nullptr && !is_once;
   run.commands = sent_.commands;
   // A retry with ONCE has the same user, but may come from another address.
   run.client = run.is_speculative && !is_once ? connection_.peer() : std::string_view();
   run.user = run.is_speculative && options.caller ? options.caller->name() : std::string_view();
   run.access = backend_.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
   auto done = [this, owner = connection_.shared_from_this()](
-                  const Result<kv::RedisBatchResult>& ran, const state::AnswerOrigin&) {
-    if (ran.ok()) {
-      on_answer(*ran);
-    } else {
-      on_failure(ran.status());
-    }
+                  const Result<kv::RedisBatchResult>& ran, const state::AnswerOrigin& origin) {
+    on_result(ran, origin.node);
   };
   if (writes) {
     backend_.kv.run(group_, run, options, std::move(done));
@@ -311,6 +311,47 @@ void Pipeline::note_script_calls(const kv::RedisBatchResult& ran) {
   }
 }
 
+void Pipeline::on_result(const Result<kv::RedisBatchResult>& ran, NodeId node) {
+  if (!ran.ok()) {
+    on_failure(ran.status());
+  } else if (ran->end == kv::RedisBatchResult::Outcome::kNoReplyMemory) {
+    wait_for_reply_memory();
+  } else if (ran->large_reply_id != 0) {
+    fetch_large_reply(*ran, node);
+  } else {
+    on_answer(*ran);
+  }
+}
+
+// Only reads have run, so `ran` has no views that could dangle, and the batch is safe to repeat.
+void Pipeline::fetch_large_reply(const kv::RedisBatchResult& ran, NodeId node) {
+  auto done = [this, owner = connection_.shared_from_this(),
+               result = ran](Result<std::string> replies) mutable {
+    if (replies.status().reason() == Reason::kOverloaded) {
+      return wait_for_reply_memory();
+    }
+    if (!replies.ok()) {
+      return on_failure(replies.status());
+    }
+    result.replies = *replies;
+    connection_.offer_buffer(&*replies);
+    on_answer(result);
+    connection_.offer_buffer(nullptr);
+  };
+  const size_t bytes = std::accumulate(ran.sizes.begin(), ran.sizes.end(), size_t{0});
+  backend_.large_replies->fetch({node, ran.large_reply_id, bytes},
+                                backend_.lifetime.guard(std::move(done)));
+}
+
+// The pause is long, because each attempt occupies the partition. After it, clients that have read
+// nothing can be disconnected to make room.
+void Pipeline::wait_for_reply_memory() {
+  if (backend_.clock.now() < deadline_ && !connection_.is_closed()) {
+    return send_later(listener::kStuckTime);
+  }
+  on_failure(LargeReplies::no_memory());
+}
+
 void Pipeline::on_answer(const kv::RedisBatchResult& ran) {
   ASSERT(state_ == State::kSent && deadline_ != Instant::never());
   note_write(ran.first_revision, ran.revision);
@@ -318,17 +359,19 @@ void Pipeline::on_answer(const kv::RedisBatchResult& ran) {
   if (sent_.is_probe && ran.end == kv::RedisBatchResult::Outcome::kWrites) {
     return end_batch(Status(), ran);
   }
-  const bool needs_log = ran.end == kv::RedisBatchResult::Outcome::kWrites ||
+  const bool is_large = ran.end == kv::RedisBatchResult::Outcome::kLargeReply;
+  const bool needs_log = is_large || ran.end == kv::RedisBatchResult::Outcome::kWrites ||
                          ran.end == kv::RedisBatchResult::Outcome::kTooLong;
   if (needs_log && ran.sizes.empty()) {
     // A read-only query stops at a command that needs to write or takes too long. Here that was the
     // first command, so resend the batch as a write. Mark a slow read as speculative: the leader
     // then runs it in time slices, and logs only its effects, of which there are none. Blocking
-    // commands are the exception, because a speculative pop could not be put back.
+    // commands are the exception, because a speculative pop could not be put back. A read with a
+    // large reply takes the same path as a slow one.
     sent_.writes = true;
-    sent_.has_speculative =
-        sent_.has_speculative || (ran.end == kv::RedisBatchResult::Outcome::kTooLong &&
-                                  sent_.run.kind != kv::RedisBatch::Kind::kBlocking);
+    sent_.has_speculative = sent_.has_speculative || is_large ||
+                            (ran.end == kv::RedisBatchResult::Outcome::kTooLong &&
+                             sent_.run.kind != kv::RedisBatch::Kind::kBlocking);
     // Each attempt scans the arguments several times, so a large batch yields to others first.
     if (sent_.commands.size() > kRunBytesMax) {
       return send_later(kRetryPauseStep);
@@ -380,7 +423,7 @@ void Pipeline::deliver(const kv::RedisBatchResult& ran) {
     const std::string_view bytes = replies.substr(0, ran.sizes[at]);
     replies.remove_prefix(bytes.size());
     connection_.finish(sent_.tickets[at],
-                       [&](ReplyWriter& reply) { append_part(bytes, reply.out()); });
+                       [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
   }
   sent_.tickets.erase(sent_.tickets.begin(), sent_.tickets.begin() + static_cast<ptrdiff_t>(count));
   if (!sent_.tickets.empty()) {

@@ -16,7 +16,7 @@
 //
 // A read-only batch bypasses the Raft log. If the batch turns out to need a write or to take long,
 // it is sent again through the log. A batch that was certainly not executed is retried for ten
-// seconds.
+// seconds. large_replies.h describes the path of a reply that does not fit into an answer.
 //
 // The loss of a leader is never reported as an error to an ordinary Redis client, because the
 // workers of many job frameworks exit on any error. If the outcome stays unknown, the connection is
@@ -102,7 +102,10 @@ class Pipeline {
   void send_later(Duration pause);
   void note_write(Revision first, Revision last);
   void note_script_calls(const kv::RedisBatchResult& ran);
+  void on_result(const Result<kv::RedisBatchResult>& ran, NodeId node);
   void on_answer(const kv::RedisBatchResult& ran);
+  void fetch_large_reply(const kv::RedisBatchResult& ran, NodeId node);
+  void wait_for_reply_memory();
   void report_if_slow(size_t count);
   void on_failure(const Status& status);
   void deliver(const kv::RedisBatchResult& ran);

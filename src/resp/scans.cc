@@ -7,6 +7,7 @@
 #include "base/glob.h"
 #include "base/limits.h"
 #include "resp/families.h"
+#include "resp/large_replies.h"
 #include "resp/reply_target.h"
 #include "state/slots.h"
 
@@ -269,8 +270,9 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
   plan.cost_per_byte = pattern->cost_per_byte();
   const auto call = std::make_shared<ScanCall>(std::move(*pattern), options.type, options.count,
                                                plan.keyspace, plan.groups.back());
-  const auto write_reply = [&context, call](ReplyWriter& reply) {
-    const uint64_t next = call->position.empty() ? 0 : context.cursors.remember(call->position);
+  const auto write_reply = [&context, call, owner = client.connection().id()](ReplyWriter& reply) {
+    const uint64_t next =
+        call->position.empty() ? 0 : context.cursors.remember(owner, call->position);
     reply.array(2);
     reply.bulk(std::to_string(next));
     call->found.write(reply);
@@ -296,6 +298,61 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
 
 // ---- KEYS and RANDOMKEY -------------------------------------------------------------------------
 
+// The reply of KEYS. If it becomes large, it counts against the node's memory for replies.
+class KeysReply {
+ public:
+  explicit KeysReply(LargeReplies* memory)
+      : memory_(memory), id_(memory == nullptr ? 0 : memory->new_id()) {}
+  ~KeysReply() { release_memory(); }
+  KeysReply(const KeysReply&) = delete;
+  KeysReply& operator=(const KeysReply&) = delete;
+
+  // Returns false if the reply has become an error.
+  bool add_matches(const kv::ScanPage& page, const Glob& pattern) {
+    const size_t bytes_max =
+        memory_ == nullptr ? limits::kRedisReplyBytesMax : limits::kRedisReadReplyBytesMax;
+    ReplyWriter writer(keys_, 2);
+    for (const kv::Item& item : page.items) {
+      if (pattern.matches(item.key)) {
+        writer.bulk(item.key);
+        ++count_;
+      }
+    }
+    if (keys_.size() > bytes_max) {
+      error_ = "TOOLARGE the response would have more than " + std::to_string(bytes_max >> 20) +
+               " MiB; read the keys in pages with SCAN";
+    } else if (keys_.size() > limits::kRedisReplyBytesMax) {
+      keys_.reserve(bytes_max + 2 * limits::kScanBytesMax);  // so that it is not copied again
+      if (!memory_->reserve(id_, keys_.size())) {
+        error_ = redis::error_text(LargeReplies::no_memory());
+      }
+    }
+    return error_.empty();
+  }
+
+  void write(Connection& connection, ReplyWriter& reply) {
+    release_memory();
+    if (!error_.empty()) {
+      return reply.error(error_);
+    }
+    reply.array(count_);
+    connection.end_reply_with(std::move(keys_));
+  }
+
+ private:
+  void release_memory() {
+    if (memory_ != nullptr) {
+      memory_->erase(id_);
+    }
+  }
+
+  LargeReplies* const memory_;
+  const uint64_t id_;
+  std::string keys_;  // as bulk strings
+  size_t count_ = 0;
+  std::string error_;
+};
+
 void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
   const ReplyTarget target = place_of(client, ticket);
   std::optional<Glob> pattern = Glob::compile(arguments[1]);
@@ -305,20 +362,13 @@ void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
   KeyScanner::ScanPlan plan = plan_of(client);
   plan.prefix = literal_prefix(arguments[1]);
   plan.cost_per_byte = pattern->cost_per_byte();
-  const auto found = std::make_shared<ScanReplyKeys>();
-  // Stop the scan once the reply is sure to exceed the size limit. The connection then replaces the
-  // reply with an error.
+  const auto found = std::make_shared<KeysReply>(client.context().large_replies);
   auto on_page = [found, pattern = std::move(*pattern)](GroupId, const kv::ScanPage& page) {
-    for (const kv::Item& item : page.items) {
-      if (pattern.matches(item.key)) {
-        found->add(item.key);
-      }
-    }
-    constexpr size_t kBulkFrameBytesMin = 6;  // "$1\r\n" and "\r\n"
-    return found->bytes + found->keys.size() * kBulkFrameBytesMin <= limits::kRedisReplyBytesMax;
+    return found->add_matches(page, pattern);
   };
+  auto write = [found, &client](ReplyWriter& reply) { found->write(client.connection(), reply); };
   KeyScanner::start(target, std::move(plan), std::move(on_page),
-                    timed(client, arguments, [found](ReplyWriter& reply) { found->write(reply); }));
+                    timed(client, arguments, std::move(write)));
 }
 
 // Implements RANDOMKEY. It picks a random Raft group, skipping empty ones, and then one of that

@@ -12,8 +12,13 @@
 namespace quorate::resp {
 namespace {
 
-// The memory overhead of each queued argument.
-constexpr size_t kArgumentBytes = sizeof(std::string) + sizeof(std::string_view);
+// Each queued argument counts this many bytes more. EXEC checks and routes the arguments without
+// yielding, and this allows about as many as a single command may have.
+constexpr size_t kArgumentBytes = 16;
+// A command that the connection runs itself counts this many bytes more, for its reply slots and
+// its reply.
+constexpr size_t kHandlerCommandBytes = 1024;
+constexpr size_t kWatchedKeyBytes = 64;
 // The queued commands and the watched keys must fit into one log entry together.
 constexpr size_t kTransactionBytesMax = limits::kRequestBytesMax - 1024 * 1024;
 // The limit, per transaction, on commands such as INFO that run only after the commit. It is small
@@ -23,10 +28,20 @@ constexpr size_t kClusterReadsMax = 16;
 // DOCS. EXEC runs them without yielding, and some take a millisecond.
 constexpr size_t kSlowCommandsMax = 128;
 
+static_assert(kTransactionBytesMax / kWatchedKeyBytes <= kv::kWatchedKeys.max);
+
+constexpr char kTooManyWatchedBytes[] = "TOOLARGE the watched keys must not exceed 15 MiB in total";
 constexpr char kTransactionsBusy[] =
     "BUSY too many unfinished transactions are buffered on this node; try again later";
 
 }  // namespace
+
+Arguments Transaction::QueuedState::arguments_of(const QueuedCommand& command) {
+  Reader reader(std::string_view(encoded).substr(command.offset));
+  const bool is_valid = redis::read_command(reader, decoded);
+  ASSERT(is_valid);
+  return decoded;
+}
 
 Transaction::QueuedState& Transaction::contents() {
   if (contents_ == nullptr) {
@@ -58,13 +73,12 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
       (is_slow && all.slow_commands == kSlowCommandsMax)) {
     return "TOOLARGE the transaction has too many server commands, such as INFO or COMMAND DOCS";
   }
-  size_t bytes = all.command_bytes;
+  size_t bytes = all.command_bytes + (is_in_machine ? 0 : kHandlerCommandBytes);
   for (const std::string_view argument : arguments) {
     bytes += argument.size() + kArgumentBytes;
   }
-  if (all.commands.size() == limits::kRespQueuedMax ||
-      bytes + all.watched_bytes > kTransactionBytesMax) {
-    return "TOOLARGE a transaction must have at most 10000 commands and 15 MiB";
+  if (bytes + all.watched_bytes > kTransactionBytesMax) {
+    return "TOOLARGE a transaction must have at most 15 MiB";
   }
   if (!all.share.hold(bytes + all.watched_bytes)) {
     return kTransactionsBusy;
@@ -76,10 +90,8 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   if (is_slow) {
     ++all.slow_commands;
   }
-  QueuedCommand& queued = all.commands.emplace_back(QueuedCommand{&entry, {}, is_in_machine});
-  for (const std::string_view argument : arguments) {
-    queued.arguments.emplace_back(all.bytes.emplace_back(argument));
-  }
+  all.commands.push_back({&entry, static_cast<uint32_t>(all.encoded.size()), is_in_machine});
+  redis::append_command(arguments, all.encoded);
   return {};
 }
 
@@ -88,10 +100,10 @@ std::string_view Transaction::watch(std::span<const WatchedKey> keys) {
   QueuedState& all = contents();
   size_t bytes = all.watched_bytes;
   for (const WatchedKey& watched : keys) {
-    bytes += watched.key.size() + sizeof(WatchedKey);
+    bytes += watched.key.size() + kWatchedKeyBytes;
   }
   if (bytes > kTransactionBytesMax) {
-    return "TOOLARGE the names of the watched keys must not exceed 15 MiB in total";
+    return kTooManyWatchedBytes;
   }
   if (!all.share.hold(all.command_bytes + bytes)) {
     return kTransactionsBusy;
@@ -127,9 +139,10 @@ struct PendingExec {
 std::string plan_exec(const PendingExec& exec, CommandBatch& batch, Route& route) {
   Client& client = exec.client;
   for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
+    const Arguments arguments = exec.contents->arguments_of(queued);
     std::string error = client.rights_error(*queued.entry);
     if (error.empty() && queued.is_in_machine) {
-      error = client.command_error(*queued.entry->command, queued.arguments);
+      error = client.command_error(*queued.entry->command, arguments);
     }
     if (!error.empty()) {
       return "EXECABORT Transaction discarded because of: " + error;
@@ -138,11 +151,11 @@ std::string plan_exec(const PendingExec& exec, CommandBatch& batch, Route& route
       continue;
     }
     const redis::Command& command = *queued.entry->command;
-    if (!client.add_route(command, queued.arguments, route)) {
+    if (!client.add_route(command, arguments, route)) {
       return kCrossSlot;
     }
     client.track_reads(command, client.uses());
-    batch.add(command, queued.arguments);
+    batch.add(command, arguments);
   }
   for (const Transaction::WatchedKey& watched : exec.contents->watched) {
     if (!client.add_route(watched.key, route)) {
@@ -166,7 +179,7 @@ void count_calls(const PendingExec& exec) {
   Context& context = exec.client.context();
   const Instant now = context.clock.now();
   for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
-    context.count_calls(*context.table.named_by(queued.arguments), now);
+    context.count_calls(*context.table.named_by(exec.contents->arguments_of(queued)), now);
   }
 }
 
@@ -192,7 +205,7 @@ void write_exec(const PendingExec& exec, const kv::RedisBatchResult& ran) {
         client.on_error(next->entry->name, one.substr(1));
       }
       if (one.starts_with('-')) {
-        ++client.context().table.named_by(next->arguments)->stats.failed;
+        ++client.context().table.named_by(exec.contents->arguments_of(*next))->stats.failed;
       }
       bytes += one.size();
     }
@@ -202,18 +215,18 @@ void write_exec(const PendingExec& exec, const kv::RedisBatchResult& ran) {
       if (part == exec.parts.begin()) {
         reply.array(all.size());
       }
-      reply.out().append(sequence);
+      connection.end_reply_with(sequence, reply);
     });
     if (next == all.end()) {
       ASSERT(part + 1 == exec.parts.end(), "each part of the reply must be written");
       return;
     }
+    const Arguments arguments = exec.contents->arguments_of(*next);
     const DispatchSpec& action = next->entry->row->action;
     if (action.routing == ExecutionKind::kImmediate) {
-      connection.finish(part[1],
-                        [&](ReplyWriter& reply) { action.run(client, next->arguments, reply); });
+      connection.finish(part[1], [&](ReplyWriter& reply) { action.run(client, arguments, reply); });
     } else {
-      action.start(client, next->arguments, part[1]);
+      action.start(client, arguments, part[1]);
     }
     part += 2;
   }
@@ -262,7 +275,7 @@ void start_exec(Client& client, Arguments, ReplyTicket ticket) {
       client.audit(queued.entry->name + " " + client.scope().keyspace_name() + " in a transaction",
                    "asked");
     }
-    client.context().monitors.feed(client, *queued.entry, queued.arguments);
+    client.context().monitors.feed(client, *queued.entry, exec->contents->arguments_of(queued));
     if (!queued.is_in_machine) {
       exec->parts.push_back(client.connection().begin_part());
       exec->parts.push_back(client.connection().begin_part());
@@ -284,16 +297,15 @@ std::string watch_error(Client& client, Arguments keys, Route& route) {
   if (client.transaction().is_open()) {
     return "ERR WATCH inside MULTI is not allowed";
   }
+  if (keys.size() * kWatchedKeyBytes > kTransactionBytesMax) {
+    return kTooManyWatchedBytes;
+  }
   for (const std::string_view key : keys) {
     const std::string_view error =
         client.add_route(key, route) ? redis::key_error(key) : kCrossSlot;
     if (!error.empty()) {
       return std::string(error);
     }
-  }
-  if (client.transaction().watched() + keys.size() > limits::kBatchItemsMax) {
-    return "TOOLARGE a client may watch at most " + std::to_string(limits::kBatchItemsMax) +
-           " keys";
   }
   return {};
 }
@@ -326,6 +338,43 @@ void watch_missing_keys(const ReplyTarget& target, GroupId group,
       });
 }
 
+// Reads the revisions of the keys from `begin` on, one batch in each turn of the event loop, and
+// then completes the WATCH.
+void read_watched_keys(const ReplyTarget& target, GroupId group,
+                       std::vector<Transaction::WatchedKey> keys, size_t begin) {
+  Client& client = target.client();
+  const size_t end = std::min(keys.size(), begin + limits::kBatchItemsMax);
+  kv::GetMany query;
+  query.keyspace = client.database();
+  query.with_values = false;
+  for (size_t at = begin; at < end; ++at) {
+    query.keys.push_back(keys[at].key);
+  }
+  auto on_items = [target, group, begin, end, keys = std::move(keys)](
+                      const Result<kv::GetManyResult>& items,
+                      const state::AnswerOrigin& origin) mutable {
+    target.report_if_timed_out(items, origin);
+    if (!items.ok()) {
+      return finish_watch(target, items.status(), {});
+    }
+    for (size_t at = begin; at < end; ++at) {
+      keys[at].modified = items->items[at - begin].modified;
+      keys[at].ends = items->items[at - begin].ends();
+    }
+    if (end < keys.size()) {
+      target.client().context().run_after({},
+                                          [target, group, end, all = std::move(keys)]() mutable {
+                                            read_watched_keys(target, group, std::move(all), end);
+                                          });
+    } else if (std::ranges::any_of(keys, [](const auto& key) { return key.modified.none(); })) {
+      watch_missing_keys(target, group, std::move(keys));
+    } else {
+      finish_watch(target, Status(), keys);
+    }
+  };
+  client.context().kv.get_many(query, {.caller = client.caller()}, std::move(on_items));
+}
+
 // WATCH must record the keys' revisions before it replies. If it replied first, the client could
 // GET a key, and another client could change the key before its revision is recorded. EXEC would
 // then miss that change.
@@ -336,28 +385,11 @@ void start_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (const std::string error = watch_error(client, keys, route); !error.empty()) {
     return target.fail(error);
   }
-  kv::GetMany query;
-  query.keyspace = client.database();
-  query.with_values = false;
-  query.keys.assign(keys.begin(), keys.end());
-  auto on_items = [target, group = route.group, db = client.scope().db(),
-                   names = std::vector<std::string>(keys.begin(), keys.end())](
-                      const Result<kv::GetManyResult>& items, const state::AnswerOrigin& origin) {
-    target.report_if_timed_out(items, origin);
-    std::vector<Transaction::WatchedKey> found;
-    bool has_missing = false;
-    for (size_t at = 0; items.ok() && at < names.size(); ++at) {
-      const kv::Item& item = items->items[at];
-      found.push_back({db, names[at], item.modified, item.ends(), {}});
-      has_missing = has_missing || item.modified.none();
-    }
-    if (has_missing) {
-      watch_missing_keys(target, group, std::move(found));
-    } else {
-      finish_watch(target, items.status(), found);
-    }
-  };
-  client.context().kv.get_many(query, {.caller = client.caller()}, std::move(on_items));
+  std::vector<Transaction::WatchedKey> watched;
+  for (const std::string_view key : keys) {
+    watched.push_back({client.scope().db(), std::string(key), {}, 0, {}});
+  }
+  read_watched_keys(target, route.group, std::move(watched), 0);
 }
 
 // ---- the other commands -------------------------------------------------------------------------
@@ -394,7 +426,7 @@ constexpr CommandSpec kTransactionCommands[] = {
      "Executes the queued commands atomically.", start_exec},
     {"discard", 1, kControlsMulti | kNotQueued, 0, 0, 0, "transactions", "2.0.0",
      "Drops the queued commands and ends the transaction.", run_discard},
-    {"watch", -2, kControlsMulti | kNotQueued, 1, -1, 1, "transactions", "2.2.0",
+    {"watch", -2, kControlsMulti | kNotQueued | kManyArguments, 1, -1, 1, "transactions", "2.2.0",
      "Makes the next EXEC fail if one of the keys changes.", start_watch},
     {"unwatch", 1, kControlsMulti, 0, 0, 0, "transactions", "2.2.0", "Stops watching all keys.",
      run_unwatch},

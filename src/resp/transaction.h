@@ -12,7 +12,6 @@
 // saw. The connection runs the other commands, such as INFO, after the commit.
 #pragma once
 
-#include <deque>
 #include <memory>
 #include <span>
 #include <string>
@@ -30,7 +29,7 @@ class Transaction {
   enum class State : uint8_t { kNone, kQueuing, kAborted };
   struct QueuedCommand {
     const CommandTable::Entry* entry;
-    std::vector<std::string_view> arguments;  // views of QueuedState::bytes
+    uint32_t offset;  // in QueuedState::encoded
     bool is_in_machine;
   };
   struct WatchedKey {
@@ -42,10 +41,13 @@ class Transaction {
   };
   struct QueuedState {
     explicit QueuedState(listener::ByteReservation memory) : share(std::move(memory)) {}
+    // The result is valid until the next call.
+    [[nodiscard]] Arguments arguments_of(const QueuedCommand& command);
 
     std::vector<QueuedCommand> commands;
     std::vector<WatchedKey> watched;
-    std::deque<std::string> bytes;
+    std::string encoded;                    // the commands; see redis::append_command()
+    std::vector<std::string_view> decoded;  // the last result of arguments_of()
     size_t command_bytes = 0;
     size_t watched_bytes = 0;
     size_t cluster_reads = 0;  // commands such as INFO, which run after the commit

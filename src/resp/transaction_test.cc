@@ -40,7 +40,7 @@ TEST_F(TransactionTest, arguments_are_copied_and_passed_to_exec_with_the_watched
   EXPECT_EQ(queue({"set", "k", value}), "");
   value = "other";
   const auto contents = transaction_.extract();
-  EXPECT_EQ(contents->commands.at(0).arguments.at(2), "first");
+  EXPECT_EQ(contents->arguments_of(contents->commands.at(0))[2], "first");
   EXPECT_EQ(contents->watched.at(0).key, "w");
   EXPECT_EQ(transaction_.queued() + transaction_.watched(), 0u);
 }

@@ -32,10 +32,15 @@ const verb::ServiceInfo& info_of(state::ServiceId id) {
   return *found;
 }
 
-void add_all(state::Registry& registry, state::SpillDisk* disk) {
+void add_all(state::Registry& registry, state::SpillDisk* disk,
+             kv::LargeReplyStore* large_replies) {
   registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
   for (const verb::ServiceInfo& service : all_services()) {
-    registry.add(service.id, [make = service.make, disk] { return make(disk); });
+    if (service.id == state::ServiceId::kKv) {
+      registry.add(service.id, [large_replies] { return kv::make_machine(large_replies); });
+    } else {
+      registry.add(service.id, [make = service.make, disk] { return make(disk); });
+    }
   }
 }
 

@@ -5,6 +5,7 @@
 
 #include <span>
 
+#include "kv/large_reply.h"
 #include "state/registry.h"
 #include "verb/service_info.h"
 
@@ -15,6 +16,7 @@ namespace quorate::server {
 [[nodiscard]] const verb::ServiceInfo& info_of(state::ServiceId id);
 
 // Registers the state machine factories of all services and of the meta group.
-void add_all(state::Registry& registry, state::SpillDisk* disk = nullptr);
+void add_all(state::Registry& registry, state::SpillDisk* disk = nullptr,
+             kv::LargeReplyStore* large_replies = nullptr);
 
 }  // namespace quorate::server

@@ -321,7 +321,7 @@ Status NodeRuntime::open_node() {
   RETURN_IF_ERROR(open_net());
 
   spill_ = std::make_unique<node::SpillFiles>(*disk_);
-  add_all(registry_, spill_.get());
+  register_machines();
   node::Options options = node_options(config_);
   options.seed = mix64(static_cast<uint64_t>(clock_.wall().micros()) ^ config_.node);
   options.boot = boot_number();
@@ -364,10 +364,7 @@ Status NodeRuntime::open_node() {
       std::make_unique<CacheServiceHost>(services_->of<service::cache::Verbs>(), *node_,
                                          RedisLink::Environment{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
-  console_ = std::make_unique<Console>(
-      NodeMetricsSampler::Dependencies{clock_, *disk_, *node_, admin_->lag(), *long_commands_,
-                                       metrics_, router_, kVersion},
-      *loop_, *admin_, services_->apis());
+  open_console();
   console_->set_handler(kAsksForBackup, std::bind_front(&Backups::answer, backups_.get()));
   console_->set_handler(kAsksForSkipVote, std::bind_front(&SkipVoting::answer, skip_votes_.get()));
   admin_->set_view(console_->view());
@@ -495,6 +492,31 @@ std::string NodeRuntime::resp_address() const {
   return advertised(config_.resp_advertise, *config_.resp_listen, config_.resp_listen->port);
 }
 
+void NodeRuntime::open_console() {
+  console_ = std::make_unique<Console>(
+      NodeMetricsSampler::Dependencies{clock_, *disk_, *node_, admin_->lag(), *long_commands_,
+                                       metrics_, router_, kVersion},
+      *loop_, *admin_, services_->apis());
+  console_->set_handler(kAsksForReplyPiece, [this](std::string_view question) {
+    return large_replies_->read_piece(question.substr(1));
+  });
+}
+
+// A node without a Redis port also needs a store for large replies, because it may lead a
+// partition.
+void NodeRuntime::register_machines() {
+  const auto ask_peer = [this](NodeId peer, std::string_view request,
+                               UniqueFunction<void(std::string_view)> done) {
+    node_->requests().ask(
+        peer, std::string(1, static_cast<char>(kAsksForReplyPiece)).append(request),
+        resp::LargeReplies::kIdleTimeout,
+        [done = std::move(done)](const Status&, std::string_view piece) mutable { done(piece); });
+  };
+  const uint64_t seed = static_cast<uint64_t>(clock_.wall().micros()) ^ mix64(config_.node);
+  large_replies_ = std::make_unique<resp::LargeReplies>(clock_, *loop_, seed, ask_peer);
+  add_all(registry_, spill_.get(), large_replies_.get());
+}
+
 // Returns the options that the Redis port and the Sentinel port share.
 resp::Frontend::Options NodeRuntime::frontend_options() {
   resp::Frontend::Options options;
@@ -525,6 +547,7 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
 
 Status NodeRuntime::open_resp() {
   resp::Frontend::Options options = frontend_options();
+  options.large_replies = large_replies_.get();
   options.is_always_cluster = config_.resp_cluster;
   options.put_user = [this](const std::string& name, const std::string& password,
                             const PrincipalAdmin::Grants& grants,

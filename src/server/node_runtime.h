@@ -29,6 +29,7 @@
 #include "os/net.h"
 #include "os/process.h"
 #include "resp/frontend.h"
+#include "resp/large_replies.h"
 #include "rpc/compressing_net.h"
 #include "server/access/certificate_watch.h"
 #include "server/cluster_event_logger.h"
@@ -124,6 +125,8 @@ class NodeRuntime {
   [[nodiscard]] Status open_net();
   [[nodiscard]] bool is_in_other_zone(NodeId peer) const;
   [[nodiscard]] Status prepare_crash_guard(node::Options& options);
+  void register_machines();
+  void open_console();
   [[nodiscard]] Status open_node();
   [[nodiscard]] Status check_cluster(uint64_t cluster) const;
   [[nodiscard]] Status open_access();
@@ -154,6 +157,8 @@ class NodeRuntime {
   DescriptorBudget descriptors_;
   os::Clock clock_;
   Metrics metrics_;
+  // Callbacks that are still queued in the loop release their replies when it is destroyed.
+  std::unique_ptr<resp::LargeReplies> large_replies_;
   std::unique_ptr<os::Loop> loop_;
   std::unique_ptr<os::Disk> disk_;
   std::unique_ptr<os::Net> net_;

@@ -186,6 +186,15 @@ def test_a_continuous_import_reports_keys_that_it_cannot_copy(ours, tmp_path):
     assert code == 1 and "2 could not be copied" in said and "'large'" in said, said
 
 
+def test_an_import_warns_of_a_collection_that_is_too_large_for_some_responses(ours, tmp_path):
+    with real_redis(tmp_path) as old:
+        send(old, "RPUSH short x", *[("RPUSH", "long", b"x" * (1 << 20))] * 16)
+        with start_import(ours, f"redis://127.0.0.1:{old}") as process:
+            said = process.communicate()[1]
+    assert process.returncode == 0 and "short" not in said, said
+    assert "key 'long': warning: it has 16 MiB" in said
+
+
 def test_a_continuous_import_fails_if_it_misses_changes(ours, tmp_path):
     with real_redis(tmp_path) as old, following(ours, old) as finish:
         send(old, "CLIENT KILL TYPE pubsub", "SET missed 1")

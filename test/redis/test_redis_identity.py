@@ -124,8 +124,8 @@ def test_the_size_limit_of_a_transaction_matches_the_guide(shared):
     keys = [f"file{number}" for number in range(10_000)]
     with client.pipeline() as pipe:
         pipe.watch(*keys)
-        with pytest.raises(redis.ResponseError, match="at most 10000 keys"):
-            pipe.watch("one more")
+        with pytest.raises(redis.ResponseError, match="watched keys must not exceed 15 MiB"):
+            pipe.watch(*["k"] * 250_000)
         pipe.multi()
         for key in keys[:140]:
             pipe.set(key, b"x" * 100_000)

@@ -24,6 +24,7 @@
 #include "kv/api/cli_copy.h"
 #include "kv/keyspaces.h"
 #include "redis/call.h"
+#include "redis/reply_allowance.h"
 
 namespace quorate::cli {
 
@@ -46,19 +47,22 @@ void finish_on_signal() {
   (void)::sigaction(SIGTERM, &action, nullptr);
 }
 
-// Passes commands on to a KeyWriter, and notes which keys exist in the source.
+// Passes commands on to a KeyWriter, and notes which keys exist in the source, and their sizes.
 class KeyRecordingSink final : public KeySink {
  public:
   explicit KeyRecordingSink(KeyWriter& writer) : writer_(writer) {}
   Status add_command(const std::string& key, Strings command) override {
-    found.insert(key);
+    size_t& bytes = found[key];
+    for (size_t at = 2; at < command.size(); ++at) {
+      bytes += redis::bulk_bytes(command[at]);
+    }
     if (command.front() == "XSETID") {
       streams.insert(key);
     }
     return writer_.add_command(key, std::move(command));
   }
 
-  std::set<std::string> found;
+  std::map<std::string, size_t> found;  // with the approximate size of a reply with all elements
   std::set<std::string> streams;
 
  private:
@@ -126,6 +130,7 @@ class RedisImport {
     Strings keys = {};         // the keys that each_batch() visits
     Failures failures = {};
     std::set<std::string> streams = {};
+    std::set<std::string> large_keys = {};  // those that warn_if_large() has reported
   };
   using Work = Result<Failures> (RedisImport::*)(Database&, Keys);
 
@@ -376,6 +381,7 @@ class RedisImport {
     for (const std::string& key : keys) {
       if (!writer.failures.contains(key) && sink.found.contains(key)) {
         ++copied;
+        warn_if_large(database, key, sink.found.at(key));
       } else if (!writer.failures.contains(key) && deletes()) {
         deletions.push_back({"DEL", key});
         database.streams.erase(key);
@@ -603,18 +609,37 @@ class RedisImport {
     session_.io().error(::isatty(STDERR_FILENO) == 1 ? line : "");
   }
 
+  void print_about_key(const Database& database, const std::string& key, const std::string& text) {
+    constexpr size_t kShownBytes = 200;
+    session_.io().error("quorate: database " + std::to_string(database.number) + ", key '" +
+                        shown(key.substr(0, kShownBytes)) + "': " + shown(text) + "\n");
+  }
+
+  // Reports a collection that was copied, but that an application may fail to read as a whole.
+  void warn_if_large(Database& database, const std::string& key, size_t bytes) {
+    if (bytes <= limits::kRedisReplyBytesMax || !database.large_keys.insert(key).second) {
+      return;
+    }
+    std::string text = "warning: it has " + std::to_string(bytes >> 20) + " MiB, so ";
+    if (bytes > limits::kRedisReadReplyBytesMax) {
+      text += "it can only be read in pages";
+    } else {
+      text += "a script or a MULTI that writes cannot read all of it";
+    }
+    show_progress({}, 0, 0);
+    print_about_key(database, key, text);
+  }
+
   // Prints the libraries and keys that could not be copied or that differ. While --follow is still
   // running, it skips keys that have changed again in Redis, because those are expected to differ.
   void print_failures() {
-    constexpr size_t kShownBytes = 200;
     for (const auto& [name, reason] : library_failures_) {
       session_.io().error("quorate: library " + shown(name) + ": " + reason + "\n");
     }
     for (const Database& database : databases_) {
       for (const auto& [key, reason] : database.failures) {
         if (is_told_to_finish != 0 || !changes_.keys.contains(key)) {
-          session_.io().error("quorate: database " + std::to_string(database.number) + ", key '" +
-                              shown(key.substr(0, kShownBytes)) + "': " + shown(reason) + "\n");
+          print_about_key(database, key, reason);
         }
       }
     }

@@ -59,6 +59,11 @@ void report_keyspaces(const LedMachines& led, Metrics& metrics) {
 
 }  // namespace
 
+std::unique_ptr<AnyMachine> make_machine(LargeReplyStore* large_replies) {
+  return host<kv::State>(
+      kv::State::Options{.make_interpreter = redis::make_lua, .large_replies = large_replies});
+}
+
 ServiceInfo describe_kv() {
   return {.id = ServiceId::kKv,
           .name = {.one = "kv",
@@ -66,10 +71,7 @@ ServiceInfo describe_kv() {
                    .text = "Keys and values",
                    .about = "read and write keys",
                    .view = "keys"},
-          .make =
-              [](SpillDisk*) {
-                return host<kv::State>(kv::State::Options{.make_interpreter = redis::make_lua});
-              },
+          .make = [](SpillDisk*) { return make_machine(nullptr); },
           .report_objects = report_keyspaces,
           .live = [](const AnyMachine& machine, Stamp) -> ConsoleSummary {
             const kv::KeyspaceUsage usage = typed<kv::State>(&machine)->usage();

@@ -7,6 +7,10 @@
 
 namespace quorate::kv {
 
+class LargeReplyStore;
+
 [[nodiscard]] ServiceInfo describe_kv();
+// Creates a state machine that can run scripts. `large_replies` may be null.
+[[nodiscard]] std::unique_ptr<state::AnyMachine> make_machine(LargeReplyStore* large_replies);
 
 }  // namespace quorate::kv

@@ -12,7 +12,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/limits.h"
 #include "redis/ordered/sorted_set.h"
 #include "state/slab.h"
 
@@ -226,9 +225,10 @@ void SetOperation::write_sorted() {
   std::map<std::string, Score> sorted;
   size_t bytes = 0;
   search([&](ScoredMember scored) {
+    constexpr size_t kMapNodeBytes = 96;
     bytes += sorted.emplace(scored.row(), scored.score).first->first.size();
-    Call::require(bytes <= limits::kRedisReplyBytesMax,
-                  "TOOLARGE the response would be too large; store the result");
+    call_.require_reply_room(bytes);
+    call_.allocate(kMapNodeBytes + scored.member.size());
     call_.maybe_yield(12);
     return true;
   });

@@ -25,6 +25,17 @@ int64_t idle_millis(const Call& call, const PendingEntry& pending) {
 
 // ---- reading ------------------------------------------------------------------------------------
 
+// XREAD changes nothing, so it may fill the whole reply. It is not shortened as long as it can be
+// run again with a higher limit.
+ReplyAllowance allowance_of_read(const Call& call) {
+  if (call.session.defers_large_reply) {
+    return ReplyAllowance(SIZE_MAX);
+  }
+  ReplyAllowance allowance(call.reply.weight_max());
+  allowance.deduct(call.reply.weight() + ReplyAllowance::kFramingBytes);
+  return allowance;
+}
+
 class XreadCommand {
  public:
   explicit XreadCommand(Call& call);
@@ -33,16 +44,20 @@ class XreadCommand {
  private:
   size_t read_option(size_t at);
   [[nodiscard]] EntryId read_position(size_t index) const;
-  // These two functions append a stream's entries with ids above `after` to the reply. If the
-  // stream has nothing new, they write nothing and return false.
-  bool serve(std::string_view key, EntryId after) const;
-  bool serve_group(Stream& stream, EntryId after) const;
-  void write_key(std::string_view key) const;
-  void deliver_new(const Stream& stream, ConsumerGroup& group) const;
-  void deliver_again(const Stream& stream, const ConsumerGroup& group, EntryId after) const;
+  // These functions append a stream's entries with ids above `after` to the reply. They return
+  // false if the stream has nothing new, or if not even one entry fits. The caller must then
+  // discard their output, because an empty list would tell the client that it has read everything.
+  bool serve(std::string_view key, EntryId after);
+  bool serve_group(Stream& stream, EntryId after);
+  bool deliver_new(const Stream& stream, ConsumerGroup& group);
+  bool deliver_again(const Stream& stream, const ConsumerGroup& group, EntryId after);
+  bool write_entries(const Stream& stream, EntryId after,
+                     const std::function<void(EntryId, bool is_first)>& on_written);
+  void write_key(std::string_view key);
 
   Call& call_;
   const bool has_group_ = call_.command.may_change();
+  ReplyAllowance allowance_ = has_group_ ? ReplyAllowance() : allowance_of_read(call_);
   std::optional<std::string_view> group_;
   std::string_view consumer_;
   std::optional<int64_t> timeout_millis_;
@@ -131,8 +146,11 @@ void XreadCommand::run() {
   const ReplyWriter::Savepoint mark = reply.mark();
   size_t served = 0;
   for (size_t index = 0; index < keys_.size(); ++index) {
+    const ReplyWriter::Savepoint before = reply.mark();
     if (serve(keys_[index], positions_[index])) {
       ++served;
+    } else {
+      reply.return_to(before);
     }
   }
   if (served > 0) {
@@ -153,7 +171,7 @@ void XreadCommand::run() {
   reply.null_array();
 }
 
-bool XreadCommand::serve(std::string_view key, EntryId after) const {
+bool XreadCommand::serve(std::string_view key, EntryId after) {
   Stream stream(call_, key);
   if (has_group_) {
     return serve_group(stream, after);
@@ -162,11 +180,10 @@ bool XreadCommand::serve(std::string_view key, EntryId after) const {
     return false;
   }
   write_key(key);
-  stream.write_entries(after.next(), kLargestId, count_max_);
-  return true;
+  return write_entries(stream, after, [](EntryId, bool) {});
 }
 
-bool XreadCommand::serve_group(Stream& stream, EntryId after) const {
+bool XreadCommand::serve_group(Stream& stream, EntryId after) {
   ConsumerGroup group(stream, *group_);
   if (after == kLargestId && stream.id_at(SequenceSide::kLast) <= group.last_id) {
     group.note_empty_poll(consumer_);
@@ -174,42 +191,51 @@ bool XreadCommand::serve_group(Stream& stream, EntryId after) const {
     return false;
   }
   write_key(stream.key());
-  if (after == kLargestId) {
-    deliver_new(stream, group);
-  } else {
-    deliver_again(stream, group, after);
-  }
+  const bool is_served =
+      after == kLargestId ? deliver_new(stream, group) : deliver_again(stream, group, after);
   stream.save_changes();
-  return true;
+  return is_served;
 }
 
-void XreadCommand::write_key(std::string_view key) const {
+void XreadCommand::write_key(std::string_view key) {
+  constexpr size_t kArrayHeadersBytes = 16;
+  allowance_.deduct(bulk_bytes(key) + kArrayHeadersBytes);
   if (call_.reply.protocol() == 2) {
     call_.reply.array(2);
   }
   call_.reply.bulk(key);
 }
 
-void XreadCommand::deliver_new(const Stream& stream, ConsumerGroup& group) const {
-  group.see(consumer_, needs_acknowledgements_);
-  const PendingEntry pending{std::string(consumer_), call_.now().millis()};
+bool XreadCommand::write_entries(const Stream& stream, EntryId after,
+                                 const std::function<void(EntryId, bool is_first)>& on_written) {
   const ReplyWriter::Savepoint mark = call_.reply.mark();
   uint64_t count = 0;
-  stream.for_each(group.last_id.next(), kLargestId, SequenceSide::kFirst,
-                  [&](const StreamEntry& entry) {
-                    stream.write_entry(entry);
-                    group.advance(entry.id, count == 0);
-                    if (needs_acknowledgements_) {
-                      group.assign(entry.id, pending);
-                    }
-                    return ++count < count_max_;
-                  });
+  stream.for_each(after.next(), kLargestId, SequenceSide::kFirst, [&](const StreamEntry& entry) {
+    if (!allowance_.try_add(entry.reply_bytes())) {
+      return false;
+    }
+    stream.write_entry(entry);
+    on_written(entry.id, count == 0);
+    return ++count < count_max_;
+  });
   call_.reply.array_since(mark, count);
-  group.save();
+  return count > 0;
 }
 
-void XreadCommand::deliver_again(const Stream& stream, const ConsumerGroup& group,
-                                 EntryId after) const {
+bool XreadCommand::deliver_new(const Stream& stream, ConsumerGroup& group) {
+  group.see(consumer_, needs_acknowledgements_);
+  const PendingEntry pending{std::string(consumer_), call_.now().millis()};
+  const bool is_served = write_entries(stream, group.last_id, [&](EntryId id, bool is_first) {
+    group.advance(id, is_first);
+    if (needs_acknowledgements_) {
+      group.assign(id, pending);
+    }
+  });
+  group.save();
+  return is_served;
+}
+
+bool XreadCommand::deliver_again(const Stream& stream, const ConsumerGroup& group, EntryId after) {
   CollectionRows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row());
   if (at.valid() || !group.consumers.find(consumer_).has_value()) {
     group.see(consumer_, false);
@@ -220,16 +246,29 @@ void XreadCommand::deliver_again(const Stream& stream, const ConsumerGroup& grou
   uint64_t count = 0;
   for (; at.valid() && count < count_max_; at.next(), ++count) {
     const EntryId id = EntryId::of_row(at.name());
-    if (stream.write_entry(id)) {
+    bool is_found = false;
+    bool fits = false;
+    stream.for_each(id, id, SequenceSide::kFirst, [&](const StreamEntry& entry) {
+      is_found = true;
+      fits = allowance_.try_add(entry.reply_bytes());
+      if (fits) {
+        stream.write_entry(entry);
+      }
+      return false;
+    });
+    if (fits) {
       group.assign(id, {std::string(consumer_), call_.now().millis(),
                         group.find(id).value().deliveries + 1});
-    } else {
+    } else if (!is_found && allowance_.try_add(StreamEntry::kBareReplyBytes)) {
       call_.reply.array(2);
       call_.reply.bulk(id.text());
       call_.reply.null_array();
+    } else {
+      break;
     }
   }
   call_.reply.array_since(mark, count);
+  return count > 0 || !at.valid();
 }
 
 // ---- pending entries ----------------------------------------------------------------------------
@@ -274,9 +313,11 @@ struct XclaimCommand {
   bool only_ids = false;
   std::vector<EntryId> claimed = {};
   std::vector<EntryId> deleted = {};  // pending entries that no longer exist in the stream
+  ReplyAllowance allowance = ReplyAllowance();
 
   size_t read_option(size_t at, EntryId& last_id);
-  void claim_entry(EntryId id);
+  // Returns false, and changes nothing, if the entry does not fit into the reply.
+  [[nodiscard]] bool claim_entry(EntryId id);
   void save();
   void write(const std::vector<EntryId>& ids, bool with_fields) const;
 };
@@ -305,16 +346,21 @@ size_t XclaimCommand::read_option(size_t at, EntryId& last_id) {
   return at + 1;
 }
 
-void XclaimCommand::claim_entry(EntryId id) {
-  if (!stream.has(id)) {
-    if (group.acknowledge(id)) {
+bool XclaimCommand::claim_entry(EntryId id) {
+  const std::optional<size_t> bytes = stream.reply_bytes_of(id);
+  if (!bytes.has_value()) {
+    const bool fits = allowance.try_add(bulk_bytes(id.text()));
+    if (fits && group.acknowledge(id)) {
       deleted.push_back(id);
     }
-    return;
+    return fits;
   }
   const std::optional<PendingEntry> old = group.find(id);
   if (old.has_value() ? idle_millis(call, *old) < idle_millis_min : !is_forced) {
-    return;
+    return true;
+  }
+  if (!allowance.try_add(only_ids ? bulk_bytes(id.text()) : *bytes)) {
+    return false;
   }
   if (claimed.empty()) {
     group.see(call[3], true);
@@ -323,6 +369,7 @@ void XclaimCommand::claim_entry(EntryId id) {
   group.assign(id, {std::string(call[3]), delivered_millis,
                     deliveries < 0 ? counted : static_cast<uint64_t>(deliveries)});
   claimed.push_back(id);
+  return true;
 }
 
 void XclaimCommand::save() {
@@ -435,7 +482,9 @@ void xclaim(Call& call) {
     claim.group.save();
   }
   for (size_t at = 5; at < options_at; ++at) {
-    claim.claim_entry(id_of(call[at]));
+    if (!claim.claim_entry(id_of(call[at]))) {
+      break;
+    }
   }
   claim.save();
   claim.write(claim.claimed, !claim.only_ids);
@@ -465,7 +514,9 @@ void xautoclaim(Call& call) {
   for (uint64_t visits = 0; at.valid() && visits < max * kVisitsPerEntry &&
                             claim.claimed.size() + claim.deleted.size() < max;
        ++visits, at.next()) {
-    claim.claim_entry(EntryId::of_row(at.name()));
+    if (!claim.claim_entry(EntryId::of_row(at.name()))) {
+      break;
+    }
   }
   claim.save();
   call.reply.array(3);

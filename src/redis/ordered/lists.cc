@@ -42,12 +42,28 @@ void lpush(Call& call) {
   write_count(call, list.count);
 }
 
+// Returns how many of the requested elements fit into the reply.
+uint64_t count_to_pop(List& list, const PopArguments& pop) {
+  constexpr uint64_t kExpansionBytesMax = 32;  // the framing, and the digits of a packed integer
+  const uint64_t wanted = std::min(pop.count.value_or(1), list.count);
+  ReplyAllowance allowance = pop.allowance();
+  if (wanted <= 1 || list.bytes() + wanted * kExpansionBytesMax <= allowance.left()) {
+    return wanted;
+  }
+  uint64_t count = 0;
+  list.search(pop.end, [&](std::string_view element) {
+    return !allowance.try_add(bulk_bytes(element)) || ++count == wanted;
+  });
+  return count;
+}
+
 void pop_elements(Call& call, List& list, const PopArguments& pop) {
+  const uint64_t count = count_to_pop(list, pop);
   if (pop.count.has_value()) {
-    call.reply.array(std::min(*pop.count, list.count));
+    call.reply.array(count);
   }
   std::vector<std::string> unacked;
-  list.pop(pop.end, pop.count.value_or(1), [&](std::string_view element) {
+  list.pop(pop.end, count, [&](std::string_view element) {
     call.reply.bulk(element);
     if (pop.timeout_millis.has_value()) {
       unacked.emplace_back(element);

@@ -8,6 +8,7 @@
 #include <string_view>
 
 #include "redis/collection.h"
+#include "redis/reply_allowance.h"
 
 namespace quorate::redis::ordered {
 
@@ -77,6 +78,10 @@ struct PopArguments {
   // Returns the first key that exists. If no key exists, writes a null reply. A blocking command
   // then also blocks the client, which receives that reply if the wait times out.
   [[nodiscard]] std::optional<std::string_view> choose_key(Call& call) const;
+  // A blocking pop may take less, because its elements are stored until the client has them.
+  [[nodiscard]] ReplyAllowance allowance() const {
+    return timeout_millis.has_value() ? ReplyAllowance(limits::kValueBytesMax) : ReplyAllowance();
+  }
 };
 [[nodiscard]] SequenceSide end_at(const Call& call, size_t at, std::string_view first,
                                   std::string_view last);

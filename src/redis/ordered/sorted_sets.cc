@@ -296,6 +296,27 @@ void zremrange(Call& call) {
 
 // ---- pops ---------------------------------------------------------------------------------------
 
+// Returns how many of the requested members fit into the reply.
+uint64_t members_to_pop(const SortedSet& set, const PopArguments& pop) {
+  constexpr uint64_t kExpansionBytesMax = 80;  // the framing, and the digits of packed numbers
+  constexpr size_t kPairHeaderBytes = 4;
+  const uint64_t wanted = std::min(pop.count.value_or(1), set.count);
+  ReplyAllowance allowance = pop.allowance();
+  if (wanted <= 1 || set.bytes() + wanted * kExpansionBytesMax <= allowance.left()) {
+    return wanted;
+  }
+  uint64_t count = 0;
+  for (CollectionRows::Cursor at = at_end(set.order, pop.end); count < wanted; step(at, pop.end)) {
+    const ScoredMember scored = ScoredMember::of_row(at.name());
+    if (!allowance.try_add(kPairHeaderBytes + bulk_bytes(scored.member) +
+                           bulk_bytes(scored.score.text()))) {
+      break;
+    }
+    ++count;
+  }
+  return count;
+}
+
 // Pops members and writes each with its score. The caller writes the array header.
 void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pairs) {
   std::vector<std::string> unacked;
@@ -325,7 +346,7 @@ void zpop(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
   const uint64_t max = call.size() == 3 ? at_least(call, 2, 0, kNotPositive) : 1;
   SortedSet set(call, call[1]);
-  const uint64_t count = std::min(max, set.count);
+  const uint64_t count = members_to_pop(set, {.keys = {}, .end = kEnd, .count = max});
   const bool as_pairs = call.size() == 3 && call.reply.protocol() != 2;
   call.reply.array(as_pairs ? count : 2 * count);
   if (count > 0) {
@@ -333,13 +354,14 @@ void zpop(Call& call) {
   }
 }
 
-void pop_any_set(Call& call, const PopArguments& pop) {
+void pop_any_set(Call& call, PopArguments pop) {
   if (const std::optional<std::string_view> key = pop.choose_key(call)) {
     SortedSet set(call, *key);
     call.reply.array(pop.count.has_value() ? 2 : 3);
     call.reply.bulk(*key);
     if (pop.count.has_value()) {
-      call.reply.array(std::min(*pop.count, set.count));
+      pop.count = members_to_pop(set, pop);
+      call.reply.array(*pop.count);
     }
     pop_members(call, set, pop, pop.count.has_value());
   }

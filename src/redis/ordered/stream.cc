@@ -310,10 +310,24 @@ void Stream::for_each(EntryId first, EntryId last, SequenceSide from,
   }
 }
 
-bool Stream::has(EntryId id) const {
+size_t StreamEntry::reply_bytes() const {
+  size_t bytes = kBareReplyBytes;
+  for (const std::string_view strings : {names, values}) {
+    for (Reader reader(strings); reader.left() > 0;) {
+      bytes += bulk_bytes(reader.bytes());
+    }
+  }
+  return bytes;
+}
+
+std::optional<size_t> Stream::reply_bytes_of(EntryId id) const {
   const CollectionRows::Cursor row = blocks_.at_or_after(id.row());
   const std::vector<StreamEntry> entries = decode(row.valid() ? row.value() : last_block_);
-  return std::ranges::find(entries, id, &StreamEntry::id) != entries.end();
+  const auto entry = std::ranges::find(entries, id, &StreamEntry::id);
+  if (entry == entries.end()) {
+    return std::nullopt;
+  }
+  return entry->reply_bytes();
 }
 
 void Stream::write_entry(const StreamEntry& entry) const {

@@ -69,6 +69,11 @@ struct StreamEntry {
   EntryId id;
   std::string_view names;
   std::string_view values;
+
+  // An upper bound for the size of an entry without fields in a reply: its id and two headers.
+  static constexpr size_t kBareReplyBytes = 64;
+  // Returns an upper bound for the size of this entry in a reply.
+  [[nodiscard]] size_t reply_bytes() const;
 };
 
 class Stream : public Collection {
@@ -105,7 +110,8 @@ class Stream : public Collection {
   // entries.
   void for_each(EntryId first, EntryId last, SequenceSide from,
                 const std::function<bool(const StreamEntry&)>& visit) const;
-  [[nodiscard]] bool has(EntryId id) const;
+  // Returns StreamEntry::reply_bytes(), or nothing if there is no such entry.
+  [[nodiscard]] std::optional<size_t> reply_bytes_of(EntryId id) const;
 
   void write_entry(const StreamEntry& entry) const;
   // Writes the entry with this id to the reply. Returns false, and writes nothing, if it is

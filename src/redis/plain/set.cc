@@ -8,6 +8,7 @@
 
 #include "redis/families.h"
 #include "redis/plain/parts.h"
+#include "redis/reply_allowance.h"
 #include "state/decimal.h"
 
 namespace quorate::redis::plain {
@@ -182,8 +183,7 @@ void tell_set(Call& call, Combine combine, Arguments keys) {
     std::ranges::sort(numbers);
     std::ranges::for_each(numbers, [&](int64_t number) { reply.bulk(std::to_string(number)); });
   }
-  reply.array_since(mark, count);
-  reply.out()[mark.bytes] = reply.protocol() > 2 ? '~' : '*';
+  reply.set_since(mark, count);
 }
 
 template <Combine kCombine>
@@ -255,6 +255,24 @@ void smove(Call& call) {
   }
 }
 
+// Pops up to `max` random members, as many as fit into the reply, and returns their number.
+uint64_t pop_random_members(Call& call, Set& source, uint64_t max) {
+  // A million short members would fit into the reply, but not into the work budget.
+  constexpr size_t kMemberBytesMin = 32;
+  ReplyAllowance allowance;
+  uint64_t count = 0;
+  for (; count < max; ++count) {
+    const CollectionRows::Cursor at = source.members.at_rank(call.random() % source.count);
+    const std::string_view member = member_of(at.name());
+    if (!allowance.try_add(std::max(bulk_bytes(member), kMemberBytesMin))) {
+      break;
+    }
+    call.reply.bulk(member);
+    source.erase(member);
+  }
+  return count;
+}
+
 void spop(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
   const bool has_count = call.size() == 3;
@@ -262,19 +280,17 @@ void spop(Call& call) {
   Call::require(wanted >= 0, kNotPositive);
   Set source(call, call[1]);
   const uint64_t count = std::min(static_cast<uint64_t>(wanted), source.count);
-  if (has_count && count == source.count) {
+  constexpr uint64_t kFramingBytesMax = 12;
+  if (has_count && count == source.count &&
+      source.bytes() + count * kFramingBytesMax <= ReplyAllowance::kWriteBytes) {
     call.count_lookups(count > 0 ? 1 : 0);  // Redis counts a hit only if it pops the whole set
     tell_set(call, intersect, call.arguments.subspan(1, 1));
     source.count = 0;  // removes the key and its rows
   } else if (has_count) {
-    call.reply.set(count);
-  } else if (count == 0) {
+    const ReplyWriter::Savepoint mark = call.reply.mark();
+    call.reply.set_since(mark, pop_random_members(call, source, count));
+  } else if (pop_random_members(call, source, count) == 0) {
     call.reply.null();
-  }
-  for (uint64_t taken = 0; taken < count && source.count > 0; ++taken) {
-    const CollectionRows::Cursor at = source.members.at_rank(call.random() % source.count);
-    call.reply.bulk(member_of(at.name()));
-    source.erase(member_of(at.name()));
   }
   if (count > 0) {
     save_changed(call, source, KeyspaceEventClass::kSet, "spop");

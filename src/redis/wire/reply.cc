@@ -13,8 +13,14 @@ constexpr int kResp3 = 3;
 // Each error counts as this many bytes towards the size limit of a reply. All replicas must compute
 // the same size, but error texts may differ between releases.
 constexpr size_t kErrorWeight = 64;
+constexpr size_t kObservedStepBytes = 256 * 1024;
 
 }  // namespace
+
+void ReplyWriter::set_limit(size_t weight_max, GrowthObserver* observer) {
+  weight_max_ = weight_max;
+  observer_ = observer;
+}
 
 void ReplyWriter::head(char kind, size_t size) {
   char text[24];
@@ -36,10 +42,16 @@ void ReplyWriter::return_to(Savepoint mark) {
 }
 
 void ReplyWriter::array_since(Savepoint mark, size_t size) {
-  const auto end = static_cast<std::ptrdiff_t>(out_.size());
+  const size_t end = out_.size();
   array(size);
-  std::rotate(out_.begin() + static_cast<std::ptrdiff_t>(mark.bytes), out_.begin() + end,
-              out_.end());
+  const std::string header = out_.substr(end);
+  out_.resize(end);
+  out_.insert(mark.bytes, header);
+}
+
+void ReplyWriter::set_since(Savepoint mark, size_t size) {
+  array_since(mark, size);
+  out_[mark.bytes] = protocol_ == kResp3 ? '~' : '*';
 }
 
 void ReplyWriter::simple(std::string_view text) {
@@ -71,6 +83,12 @@ void ReplyWriter::integer(int64_t value) {
 
 void ReplyWriter::bulk(std::string_view bytes) {
   weight_ += bytes.size();
+  if (observer_ != nullptr && weight_ > observed_weight_ + kObservedStepBytes && !is_full()) {
+    observed_weight_ = weight_;
+    if (!observer_->allow_growth(weight_)) {
+      weight_max_ = 0;
+    }
+  }
   if (!is_full()) {
     head('$', bytes.size());
     append_part(bytes, out_);

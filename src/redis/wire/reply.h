@@ -15,10 +15,24 @@ namespace quorate::redis {
 
 class ReplyWriter {
  public:
+  // Supervises the growth of a reply that may become very large.
+  class GrowthObserver {
+   public:
+    // Called after every few hundred KiB, before the reply grows to about `bytes`. If it returns
+    // false, the reply is full.
+    [[nodiscard]] virtual bool allow_growth(size_t bytes) = 0;
+
+   protected:
+    ~GrowthObserver() = default;
+  };
+
   // Appends to `out`. `weight_max` limits the size of the reply (see weight()). Bulk strings beyond
   // the limit are left out, so the caller must check is_full() and discard such a reply.
   ReplyWriter(std::string& out, int protocol, size_t weight_max = SIZE_MAX)
       : out_(out), protocol_(protocol), weight_max_(weight_max) {}
+
+  // Changes the size limit. `observer` may be null.
+  void set_limit(size_t weight_max, GrowthObserver* observer);
 
   void ok() { simple("OK"); }
   // A simple string, which must not contain line breaks.
@@ -58,10 +72,12 @@ class ReplyWriter {
   void return_to(Savepoint mark);
   // Inserts an array header at `mark`, for the `size` elements that were written after it.
   void array_since(Savepoint mark, size_t size);
+  void set_since(Savepoint mark, size_t size);
   // The approximate size of the reply so far, in bytes. It decides whether a command fails with
   // TOOLARGE, so all replicas must compute the same value. Error texts may differ between releases,
   // so each error counts as a fixed number of bytes.
   [[nodiscard]] size_t weight() const { return weight_; }
+  [[nodiscard]] size_t weight_max() const { return weight_max_; }
   // True if the reply is over its limit, and so incomplete.
   [[nodiscard]] bool is_full() const { return weight_ > weight_max_; }
 
@@ -74,8 +90,10 @@ class ReplyWriter {
 
   std::string& out_;
   const int protocol_;
-  const size_t weight_max_;
+  size_t weight_max_;
   size_t weight_ = 0;
+  GrowthObserver* observer_ = nullptr;
+  size_t observed_weight_ = 0;  // at the last call of the observer
 };
 
 }  // namespace quorate::redis

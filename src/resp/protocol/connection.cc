@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/text.h"
 #include "resp/protocol/shared.h"
 
 namespace quorate::resp {
@@ -79,14 +80,37 @@ bool Connection::take_next() {
   }
   switch (parser_.next(input())) {
     case Parser::Outcome::kCommand: offer(parser_.arguments()); return !held_;
-    case Parser::Outcome::kNothing: consume(parser_.consumed()); return true;
-    case Parser::Outcome::kMore: break;
-    case Parser::Outcome::kError: fail("ERR " + parser_.error()); return false;
-  }
-  if (deadline() == Instant::never()) {  // the rest of the command must arrive in time
-    set_deadline(used_at() + shared_->options.request_timeout);
+    case Parser::Outcome::kTooLarge: refuse_oversized(); return true;
+    case Parser::Outcome::kNothing:
+      if (parser_.is_skipping()) {
+        start_request_timer();
+      }
+      consume(parser_.consumed());
+      return true;
+    case Parser::Outcome::kMore: start_request_timer(); break;
+    case Parser::Outcome::kError: fail("ERR " + parser_.error()); break;
   }
   return false;
+}
+
+// The rest of a command must arrive in time.
+void Connection::start_request_timer() {
+  if (deadline() == Instant::never()) {
+    set_deadline(used_at() + shared_->options.request_timeout);
+  }
+}
+
+void Connection::refuse_oversized() {
+  if (skip_ == ReplySkip::kNext) {
+    skip_ = ReplySkip::kThis;
+  }
+  session_->on_oversized_command();
+  reply_in_order(nullptr, [this](ReplyWriter& reply) {
+    reply.error("TOOLARGE a command must have at most " +
+                std::to_string(shared_->options.request_bytes_max) + " bytes and " +
+                std::to_string(limits::kRespArgumentsMax) + " arguments");
+  });
+  end_command();
 }
 
 void Connection::offer(Arguments arguments) {
@@ -105,6 +129,10 @@ void Connection::offer(Arguments arguments) {
     slot(next_ - 1).asked = parser_.consumed();
     asked_bytes_ += parser_.consumed();
   }
+  end_command();
+}
+
+void Connection::end_command() {
   set_deadline(Instant::never());
   if (skip_ == ReplySkip::kThis) {
     skip_ = ReplySkip::kNone;
@@ -169,7 +197,8 @@ ReplyTicket Connection::begin(CommandStats* stats, size_t expected) {
 // flight, the finished replies of later commands do not count. Those replies are sent only after
 // the reply for `ticket`, so making `ticket` wait until the client has read them would deadlock.
 bool Connection::is_congested(ReplyTicket ticket) const {
-  return output_bytes() - (ticket == head_ ? early_bytes_ : 0) >= shared_->options.unread_bytes_max;
+  return output_memory_bytes() - (ticket == head_ ? early_bytes_ : 0) >=
+         shared_->options.unread_bytes_max;
 }
 
 ReplyTicket Connection::begin_part() {
@@ -208,6 +237,29 @@ std::string& Connection::place_of(ReplyTicket ticket) {
   return place.bytes;
 }
 
+void Connection::end_reply_with(std::string_view bytes, ReplyWriter& reply) {
+  if (offered_buffer_ != nullptr && bytes.data() == offered_buffer_->data() &&
+      bytes.size() == offered_buffer_->size()) {
+    return end_reply_with(std::move(*offered_buffer_));
+  }
+  append_part(bytes, reply.out());
+}
+
+void Connection::append_tail(ReplyTicket ticket) {
+  std::string tail = std::exchange(reply_tail_, {});
+  ReplySlot& place = slot(ticket);
+  if (place.muted) {
+    return;
+  }
+  if (ticket == head_) {
+    output().add(std::move(tail));
+  } else {
+    early_bytes_ += tail.size();
+    place.bytes = std::move(tail.insert(0, place.bytes));
+  }
+  count_output();
+}
+
 void Connection::replace_by_error(ReplyWriter& reply, ReplyWriter::Savepoint start) {
   reply.return_to(start);
   reply.error("TOOLARGE the response would have more than 15 MiB; ask for less");
@@ -225,6 +277,9 @@ void Connection::charge_part(size_t bytes) {
 void Connection::report_error(CommandStats* stats, std::string_view text) {
   if (stats != nullptr) {
     ++stats->failed;
+  }
+  if (shared_->too_large_total != nullptr && text.starts_with("TOOLARGE ")) {
+    shared_->too_large_total->add();
   }
   session_->on_error(stats == nullptr ? std::string_view() : stats->name, text);
 }

@@ -110,8 +110,18 @@ class Connection final : public listener::Connection {
     if (&place == &slot(ticket).bytes) {
       early_bytes_ += place.size();
     }
+    if (!reply_tail_.empty()) {
+      append_tail(ticket);
+    }
     finished(ticket);
   }
+  // These two end a reply with bytes that are already encoded, and that do not count against its
+  // limit. They must be the last step of the `write` function of finish(). The first never copies
+  // the bytes, and the second copies them unless they are the buffer of offer_buffer().
+  void end_reply_with(std::string&& bytes) { reply_tail_ = std::move(bytes); }
+  void end_reply_with(std::string_view bytes, ReplyWriter& reply);
+  // Allows end_reply_with() to move from `buffer`, until this is called again with null.
+  void offer_buffer(std::string* buffer) { offered_buffer_ = buffer; }
   // Calls `write` to produce a push message. The message is never sent in the middle of a reply.
   template <class Write>
   void push(Write&& write) {
@@ -200,6 +210,10 @@ class Connection final : public listener::Connection {
   }
 
   void offer(Arguments arguments);
+  void refuse_oversized();
+  void end_command();
+  void start_request_timer();
+  void append_tail(ReplyTicket ticket);
   void fail(const std::string& text);
   // True if some parts of a multi-part reply are in the output, and the others are still to come.
   [[nodiscard]] bool is_within_reply() { return in_flight() > 0 && slot(head_).is_part; }
@@ -231,6 +245,8 @@ class Connection final : public listener::Connection {
   size_t asked_bytes_ = 0;  // the total size of the commands that have no reply yet
   size_t parts_room_ = 0;   // bytes that the remaining parts of a reply may have
   std::string dropped_;     // receives muted replies
+  std::string reply_tail_;  // empty outside finish()
+  std::string* offered_buffer_ = nullptr;
 };
 
 }  // namespace quorate::resp

@@ -13,6 +13,9 @@ namespace {
 
 // The argument vectors are reused for the next command, unless their capacity exceeds this.
 constexpr size_t kPiecesKept = 1'024;
+// Redis treats larger lengths as protocol errors.
+constexpr int64_t kProtocolArgumentsMax = INT32_MAX;
+constexpr size_t kProtocolBulkBytesMax = 512 * 1024 * 1024;
 
 bool is_blank(char c) { return c == ' ' || c == '\t' || c == '\n' || c == '\r' || c == '\0'; }
 
@@ -140,8 +143,10 @@ Parser::Outcome Parser::next(std::string_view input) {
     done_ = false;
     at_ = 0;
     scanned_ = 0;
-    left_ = -1;
-    piece_bytes_ = -1;
+    if (!is_skipping_) {
+      left_ = -1;
+      piece_bytes_ = -1;
+    }
     pieces_.clear();
     arguments_.clear();
   }
@@ -157,10 +162,13 @@ Parser::Outcome Parser::next(std::string_view input) {
       return outcome;
     }
   }
-  while (left_ > 0) {
+  while (left_ > 0 && !is_skipping_) {
     if (const Outcome outcome = read_piece(input); outcome != Outcome::kCommand) {
       return outcome;
     }
+  }
+  if (is_skipping_) {
+    return skip_pieces(input);
   }
   for (const ArgumentSpan& piece : pieces_) {
     arguments_.push_back(input.substr(piece.begin, piece.size));
@@ -245,11 +253,13 @@ Parser::Outcome Parser::read_count(std::string_view input) {
     return more(input.size() + 1);
   }
   int64_t count = 0;
-  if (!parse_integer(line.substr(1), count) || count > bounds_.arguments) {
+  const int64_t max = bounds_.is_known ? kProtocolArgumentsMax : bounds_.arguments;
+  if (!parse_integer(line.substr(1), count) || count > max) {
     return fail(std::string(bounds_.is_known ? "invalid" : "unauthenticated") +
                 " multibulk length");
   }
   left_ = count > 0 ? count : 0;
+  is_skipping_ = count > bounds_.arguments;
   return Outcome::kCommand;
 }
 
@@ -268,8 +278,8 @@ Parser::Outcome Parser::read_length(std::string_view input) {
     return fail(std::string("expected '$', got '") + (is_shown ? got : '?') + "'");
   }
   int64_t bytes = 0;
-  if (!parse_integer(line.substr(1), bytes) || bytes < 0 ||
-      static_cast<uint64_t>(bytes) > bounds_.request_bytes) {
+  const size_t max = bounds_.is_known ? kProtocolBulkBytesMax : bounds_.request_bytes;
+  if (!parse_integer(line.substr(1), bytes) || bytes < 0 || static_cast<uint64_t>(bytes) > max) {
     return fail(std::string(bounds_.is_known ? "invalid" : "unauthenticated") + " bulk length");
   }
   piece_bytes_ = bytes;
@@ -285,7 +295,11 @@ Parser::Outcome Parser::read_piece(std::string_view input) {
       }
     }
     if (at_ + static_cast<size_t>(piece_bytes_) + 2 > bounds_.request_bytes) {
-      return fail("the request is over " + std::to_string(bounds_.request_bytes) + " bytes");
+      if (!bounds_.is_known) {
+        return fail("the request is over " + std::to_string(bounds_.request_bytes) + " bytes");
+      }
+      is_skipping_ = true;
+      return Outcome::kCommand;
     }
   }
   const auto size = static_cast<size_t>(piece_bytes_);
@@ -298,6 +312,35 @@ Parser::Outcome Parser::read_piece(std::string_view input) {
   piece_bytes_ = -1;
   --left_;
   return Outcome::kCommand;
+}
+
+// Consumes as much of an oversized command as has arrived.
+Parser::Outcome Parser::skip_pieces(std::string_view input) {
+  while (left_ > 0 && at_ < input.size()) {
+    if (piece_bytes_ < 0) {
+      const Outcome outcome = read_length(input);
+      if (outcome == Outcome::kError) {
+        return outcome;
+      }
+      if (outcome == Outcome::kMore) {
+        break;
+      }
+    }
+    const size_t size = static_cast<size_t>(piece_bytes_) + 2;
+    const size_t bytes = std::min(size - skipped_bytes_, input.size() - at_);
+    at_ += bytes;
+    skipped_bytes_ += bytes;
+    if (skipped_bytes_ == size) {
+      skipped_bytes_ = 0;
+      piece_bytes_ = -1;
+      --left_;
+    }
+  }
+  if (at_ == 0) {
+    return more(input.size() + 1);
+  }
+  is_skipping_ = left_ > 0;
+  return end(is_skipping_ ? Outcome::kNothing : Outcome::kTooLarge);
 }
 
 Parser::Outcome Parser::next_inline(std::string_view input) {

@@ -9,6 +9,9 @@
 // arguments point into them. The parser never allocates memory for a length that the client has
 // merely announced, and a command never exceeds SizeLimits::request_bytes.
 //
+// A command that is over the limits, but that Redis would accept, is skipped without being
+// buffered. Clients send a whole command before they read, so they would miss an earlier error.
+//
 // The error messages are the same as in Redis, since clients and users know them. After an error
 // the beginning of the next command is unknown, so the connection has to end.
 #pragma once
@@ -38,10 +41,11 @@ class Parser {
     bool is_known = true;
   };
   enum class Outcome : uint8_t {
-    kCommand,  // arguments() and consumed() are valid
-    kNothing,  // an empty line or array was skipped; consumed() is valid
-    kMore,     // call again when more bytes have arrived
-    kError,    // see error()
+    kCommand,   // arguments() and consumed() are valid
+    kNothing,   // an empty command, or a part of an oversized one, was skipped; see consumed()
+    kTooLarge,  // the end of an oversized command was skipped; consumed() is valid
+    kMore,      // call again when more bytes have arrived
+    kError,     // see error()
   };
 
   Parser() : Parser(SizeLimits{}) {}
@@ -56,6 +60,7 @@ class Parser {
   [[nodiscard]] Arguments arguments() const { return arguments_; }
   // True if the command was a line of words instead of an array.
   [[nodiscard]] bool is_inline() const { return pieces_.empty(); }
+  [[nodiscard]] bool is_skipping() const { return is_skipping_; }
   // The number of bytes that the command used from the front of the input.
   [[nodiscard]] size_t consumed() const { return at_; }
   // After kMore, this is the size that the input must reach before the parser can continue.
@@ -80,6 +85,7 @@ class Parser {
   [[nodiscard]] int64_t read_short(std::string_view input, char kind, int64_t max);
   Outcome read_length(std::string_view input);
   Outcome read_piece(std::string_view input);
+  Outcome skip_pieces(std::string_view input);
   Outcome end(Outcome outcome);
   Outcome fail(std::string text);
   Outcome fail_as_http();
@@ -95,6 +101,8 @@ class Parser {
   int64_t piece_bytes_ = -1;  // the length of the next argument; -1 before it is read
   bool done_ = true;          // the next call starts a new command
   bool is_first_ = true;      // no command has been parsed yet
+  bool is_skipping_ = false;  // the rest of an oversized command is still to come
+  size_t skipped_bytes_ = 0;  // the part of the current argument that was skipped
   std::vector<ArgumentSpan> pieces_;
   std::vector<std::string_view> arguments_;
   std::vector<std::string> words_;  // the unquoted words of an inline command

@@ -37,6 +37,9 @@ std::string parsed(std::string_view text, size_t step, Parser::SizeLimits bounds
     EXPECT_GT(parser.consumed(), 0u);
     EXPECT_LE(parser.consumed(), input.size());
     begin += parser.consumed();
+    if (outcome == Parser::Outcome::kTooLarge) {
+      printed += "skipped ";
+    }
     if (outcome == Parser::Outcome::kCommand) {
       for (const std::string_view argument : parser.arguments()) {
         printed.append("[").append(argument).append("]");
@@ -64,15 +67,14 @@ constexpr Row kRows[] = {
     {"*1\r\n$4\r\nPI", "..."},
     {"*x\r\n", "Protocol error: invalid multibulk length"},
     {"*01\r\n", "Protocol error: invalid multibulk length"},
-    {"*1048577\r\n", "Protocol error: invalid multibulk length"},
+    {"*2147483648\r\n", "Protocol error: invalid multibulk length"},
     {"*9223372036854775808\r\n", "Protocol error: invalid multibulk length"},
     {"*1\r\n:4\r\n", "Protocol error: expected '$', got ':'"},
     {"*1\r\n\r\n", "Protocol error: expected '$', got '?'"},
     {"*1\r\n$-1\r\n", "Protocol error: invalid bulk length"},
     {"*1\r\n$+1\r\n", "Protocol error: invalid bulk length"},
-    {"*1\r\n$16777217\r\n", "Protocol error: invalid bulk length"},
+    {"*1\r\n$536870913\r\n", "Protocol error: invalid bulk length"},
     {"*2\r\n$1\r\na\r\n$99999999999999999999\r\n", "Protocol error: invalid bulk length"},
-    {"*2\r\n$1\r\na\r\n$16777215\r\n", "Protocol error: the request is over 16777216 bytes"},
 };
 
 TEST(resp_parser, commands_are_parsed_however_the_input_is_split) {
@@ -89,9 +91,11 @@ TEST(resp_parser, lines_and_commands_have_size_limits) {
       {"set aaaaaaaaaaaaaaaaaaaaaaaaaa", "Protocol error: too big inline request"},
       {"*11111111111111111111111111111", "Protocol error: too big mbulk count string"},
       {"*1\r\n$1111111111111111111111111", "Protocol error: too big bulk count string"},
-      {"*4\r\n", "Protocol error: invalid multibulk length"},
-      {"*2\r\n$30\r\n012345678901234567890123456789\r\n$30\r\n",
-       "Protocol error: the request is over 64 bytes"},
+      {"*4\r\n$1\r\na\r\n$0\r\n\r\n$1\r\nc\r\n$1\r\nd\r\nping\r\n", "skipped [ping] "},
+      {"*4\r\n$1\r\na\r\nping\r\n", "Protocol error: expected '$', got 'p'"},
+      {"*3\r\n$30\r\n012345678901234567890123456789\r\n"
+       "$30\r\n01234567890123456789\r\nquit\r\n89\r\n$1\r\nx\r\n*1\r\n$4\r\nping\r\n",
+       "skipped [ping] "},
   };
   for (const Row& row : rows) {
     for (const size_t step : {1, 7, 100}) {

@@ -37,6 +37,8 @@ Server::SharedState::SharedState(listener::EventLoop loop, const env::Clock& clo
                                         "Connections of Redis clients that were accepted.");
     refused_total_ = &metrics->counter("quorate_resp_connections_refused_total",
                                        "Connections refused because there were too many.");
+    too_large_total = &metrics->counter("quorate_resp_too_large_total",
+                                        "Commands of Redis clients that failed with TOOLARGE.");
     for (const StatusCodeInfo& row : code_table()) {
       if (row.http >= 500 || row.code == Code::kResourceExhausted) {
         Counter& failed = metrics->counter(
@@ -107,6 +109,16 @@ uint64_t Server::sent_bytes() const { return shared_->traffic.sent; }
 size_t Server::connections_max() const { return shared_->options.connections_max; }
 listener::ByteReservation Server::input_share() const {
   return listener::ByteReservation(shared_->input());
+}
+std::shared_ptr<listener::ByteBudget> Server::output_budget() const { return shared_->output(); }
+
+void Server::close_stuck_clients() {
+  const Instant now = shared_->now();
+  for (const std::shared_ptr<listener::Connection>& connection : shared_->all()) {
+    if (connection->is_stuck(now)) {
+      connection->close();
+    }
+  }
 }
 
 }  // namespace quorate::resp

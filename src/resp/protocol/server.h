@@ -89,6 +89,10 @@ class Server {
   // Returns a share of the memory limit for buffered input. A session uses it to account for
   // commands that it keeps, such as those queued in a MULTI.
   [[nodiscard]] listener::ByteReservation input_share() const;
+  // The memory limit for unsent replies.
+  [[nodiscard]] std::shared_ptr<listener::ByteBudget> output_budget() const;
+  // Frees memory of that budget by disconnecting the clients that have stopped reading.
+  void close_stuck_clients();
 
   struct SharedState;
 

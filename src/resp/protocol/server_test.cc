@@ -285,8 +285,9 @@ TEST_F(RespServer, a_request_over_the_bound_is_refused) {
   TestPeer peer(loop_, *server_);
   const std::string longest(99'900, 'x');
   EXPECT_EQ(peer.ask("*2\r\n$2\r\nhi\r\n$99900\r\n" + longest + "\r\n"), "+hi\r\n");
-  EXPECT_EQ(peer.ask("*2\r\n$2\r\nhi\r\n$99999\r\n"),
-            "-ERR Protocol error: the request is over 100000 bytes\r\n");
+  EXPECT_EQ(peer.ask("*2\r\n$2\r\nhi\r\n$199800\r\n" + longest), "");
+  EXPECT_EQ(peer.ask(longest + "\r\nhi\r\n"),
+            "-TOOLARGE a command must have at most 100000 bytes and 1048576 arguments\r\n+hi\r\n");
 }
 
 TEST_F(RespServer, incomplete_commands_share_one_memory_budget) {

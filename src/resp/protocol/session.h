@@ -24,6 +24,8 @@ class Session {
   // command (kLater) only while another command is in flight, because that command's completion
   // triggers the retry.
   [[nodiscard]] virtual AcceptResult take_command(Arguments arguments) = 0;
+  // Called instead of take_command() if the connection has refused a command for its size.
+  virtual void on_oversized_command() {}
   // Called when the connection has no more commands to offer for now. The session should then send
   // the commands that it has batched. Returns true if it has sent any, and so may accept more.
   [[nodiscard]] virtual bool send_gathered() { return false; }

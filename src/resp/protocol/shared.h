@@ -26,6 +26,7 @@ struct Server::SharedState final : listener::ConnectionSet {
   SessionFactory make_session;
   // The counters that note_error() increments, by the error code at the start of the reply.
   std::vector<std::pair<std::string_view, Counter*>> failed_total;
+  Counter* too_large_total = nullptr;
 };
 
 }  // namespace quorate::resp

@@ -69,7 +69,8 @@ inline constexpr uint8_t kAsksForSlowLog = 11;  // returns a JSON array
 // Forwards CLIENT KILL or CLIENT UNBLOCK. The request has the command's words, each as a byte
 // string. The response is the byte kAsksForInterrupt and the number of affected clients (varint).
 inline constexpr uint8_t kAsksForInterrupt = 12;
-inline constexpr uint8_t kAsksForSkipVote = 13;  // server/skip_voting.h
+inline constexpr uint8_t kAsksForSkipVote = 13;    // server/skip_voting.h
+inline constexpr uint8_t kAsksForReplyPiece = 14;  // resp/large_replies.h
 // The value 4 is taken by kAsksForCache (server/cache_service_host.h).
 
 struct SampleRequest {
