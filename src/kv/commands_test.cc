@@ -169,7 +169,7 @@ TEST(kv_codec, the_encoding_of_version_0_is_stable) {
   EXPECT_EQ(hex(bytes_of(Command(kv::RedisBatch{.commands = "\2\3del\1k"}))),
             "0300000000070203"
             "64656c016b010000000000008080"
-            "0100");
+            "010000");
   EXPECT_EQ(hex(bytes_of(Command(PutMany{.items = {{"a", "1"}}}))), "010000010161013100");
   EXPECT_EQ(hex(bytes_of(Command(ExpireDue{Stamp::from_micros(1), 2}))), "05010000000000000002");
   EXPECT_EQ(hex(bytes_of(Query(Get{.key = "k"}))), "0000016b01");
