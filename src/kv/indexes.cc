@@ -199,8 +199,10 @@ void SecondaryIndexes::write_planned() {
   for (const PlannedUpdate& change : planned_) {
     charge(change.entry);
     if (change.adds) {
+      change_cost_.charge_insert(change.entry.size(), 0);
       add_entry(*change.index, change.entry);
     } else if (table_.erase(change.entry)) {
+      change_cost_.charge_erase(change.entry.size(), 0);
       --change.index->entries;
     }
   }

@@ -20,6 +20,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "kv/change_cost.h"
 #include "kv/record.h"
 #include "state/table.h"
 
@@ -42,6 +43,7 @@ class SecondaryIndexes {
   // The cost of the index entries that were visited or changed, in the unit of KeyStore::work().
   [[nodiscard]] uint64_t work() const { return work_; }
   void reset_work() { work_ = 0; }
+  [[nodiscard]] ChangeCost change_cost() const { return change_cost_; }
 
   // Returns true if the index is new, and false if an identical one exists. If the keyspace is
   // empty (`has_keys` is false), there is nothing to build, and the index is ready at once.
@@ -106,6 +108,7 @@ class SecondaryIndexes {
   std::vector<PlannedUpdate> planned_;  // the changes from plan() that are not yet written
   state::Yielder* yielder_ = nullptr;
   mutable uint64_t work_ = 0;
+  ChangeCost change_cost_;
 };
 
 }  // namespace quorate::kv

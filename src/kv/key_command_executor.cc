@@ -169,12 +169,7 @@ Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
   for (const PutMany::Item& item : command.items) {
     const auto [size, is_first] = sizes.try_emplace(item.key);
     if (is_first) {
-      const KeyRecord old = keys_.read(command.keyspace, item.key, at);
-      if (old.item.is_collection()) {
-        size->second = old.stored.size();
-      } else {
-        size->second = old.item.value_bytes;
-      }
+      size->second = keys_.read(command.keyspace, item.key, at).logical_bytes;
     }
     const uint64_t bytes = item.value.size();
     work += bytes * (bytes >= limits::kKvCompressAboveDefault ? kLargeWork : 1) +

@@ -180,7 +180,7 @@ void KeyStore::write(KeyHandle& handle, std::string_view value, Stamp expires, r
   if (!is_string && (type == redis::Type::kStream || type != before.type)) {
     log_.bump_wake_count();
   }
-  work_ += value.size() + handle.stored.size() / kRemovedPerWork;
+  charge_write(handle, is_string ? value.size() : head.fields.size());
   const uint64_t version = before.version + 1;
   const bool is_packed = is_string && packs(handle.keyspace, value);
   const std::string_view stored = is_packed ? stored_ : value;
@@ -224,6 +224,15 @@ void KeyStore::write(KeyHandle& handle, std::string_view value, Stamp expires, r
   rows_.eviction().note_use(handle.key.view(), log_.at());
 }
 
+void KeyStore::charge_write(const KeyHandle& handle, uint64_t new_bytes) {
+  work_ += new_bytes + handle.logical_bytes / kRemovedPerWork;
+  if (handle.item.found()) {
+    change_cost_.charge_update(handle.name.size(), handle.logical_bytes, new_bytes);
+  } else {
+    change_cost_.charge_insert(handle.name.size(), new_bytes);
+  }
+}
+
 // Compresses the value into stored_ and returns true, or returns false if the value should be
 // stored uncompressed.
 bool KeyStore::packs(KeyspaceId keyspace, std::string_view value) {
@@ -253,7 +262,8 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   if (handle.item.type == redis::Type::kStream) {
     log_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
   }
-  work_ += handle.stored.size() / kRemovedPerWork;
+  work_ += handle.logical_bytes / kRemovedPerWork;
+  change_cost_.charge_erase(handle.name.size(), handle.logical_bytes);
   if (kind == Change::Kind::kExpire && !log_.is_speculating()) {
     ++expired_keys_;
   }
@@ -277,10 +287,7 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   if (kind == Change::Kind::kExpire) {
     notify(redis::KeyspaceEventClass::kExpired, "expired", handle);
   }
-  handle.item = {};
-  handle.stored = {};
-  handle.is_packed = false;
-  handle.fields_expire = Stamp::never();
+  static_cast<KeyRecord&>(handle) = {};
   handle.unpacked.clear();
   handle.place = table_.locate(handle.key.view());
 }
@@ -290,7 +297,7 @@ void KeyStore::touch(KeyHandle& handle, Stamp expires) {
   if (item.expires == expires) {
     return;
   }
-  work_ += handle.stored.size();
+  charge_write(handle, handle.logical_bytes);
   stored_.assign(handle.stored);  // copy the value, since put() overwrites the old record
   set_due(due_, handle.key.view(), item.expires, expires);
   const int64_t ending = has_end(expires) - has_end(item.expires);
@@ -344,6 +351,7 @@ void KeyStore::expire_first() {
     return;
   }
   due_.remove_first();
+  change_cost_.charge_erase(key.size(), 0);
   count_if_bucket(key, -1);
   const bool was_there = table_.erase(key);
   ASSERT(was_there);

@@ -18,6 +18,7 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "kv/change_cost.h"
 #include "kv/change_sequencer.h"
 #include "kv/indexes.h"
 #include "kv/keyspace_table.h"
@@ -42,10 +43,6 @@ inline constexpr uint64_t kLargeWork = 4;
 inline constexpr uint64_t kIndexingWork = 2;
 inline constexpr uint64_t kRemovedPerWork = 8;
 inline constexpr uint64_t kBulkRemovalWork = 128;
-// Converts between two units of CPU work. The code in src/kv counts copied bytes, and Redis
-// commands count "steps" (redis::WorkBudget). One step takes about as long as copying this many
-// bytes.
-inline constexpr uint64_t kWorkPerStep = 64;
 
 // A key that is about to be written. KeyStore::find() fills in its current record and its position
 // in the table; the record stays empty if the key is missing or has expired. If the value is
@@ -147,6 +144,11 @@ class KeyStore {
   // The work that the commands of the current log entry have done so far, in the unit of copied
   // bytes. It includes writing, compressing and parsing values.
   [[nodiscard]] uint64_t work() const { return work_ + indexes_.work(); }
+  // The cost of the changes that this replica has made so far. Only the difference between two
+  // calls is the same on all replicas.
+  [[nodiscard]] ChangeCost change_cost() const {
+    return change_cost_ + rows_.change_cost() + indexes_.change_cost();
+  }
   // The CPU work that the Redis commands of the current log entry have done, in the unit of
   // redis::WorkBudget ("steps").
   [[nodiscard]] uint64_t steps() const { return steps_; }
@@ -186,6 +188,7 @@ class KeyStore {
  private:
   [[nodiscard]] bool locate(KeyHandle& handle);
   void make_room(KeyspaceId keyspace, Stamp at);
+  void charge_write(const KeyHandle& handle, uint64_t new_bytes);
   [[nodiscard]] bool packs(KeyspaceId keyspace, std::string_view value);
   [[nodiscard]] bool plan_entries(KeyHandle& handle, std::string_view value);
   void count_if_bucket(std::string_view table_key, int64_t sign);
@@ -199,6 +202,7 @@ class KeyStore {
   EventPublisher* publisher_ = nullptr;
   Index entry_;  // log index of the current command
   uint64_t work_ = 0;
+  ChangeCost change_cost_;
   uint64_t steps_ = 0;
   uint64_t total_steps_ = 0;
   uint64_t expired_keys_ = 0;

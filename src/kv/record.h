@@ -214,6 +214,9 @@ struct KeyRecord {
   // The value exactly as stored: a plain or compressed string, or the header of a collection
   // (redis::CollectionHeader).
   std::string_view stored = {};
+  // The size by which a change of the key is charged: the length of a string, or of the
+  // type-specific fields of a collection's header. The rows of a collection are charged separately.
+  uint64_t logical_bytes = 0;
   bool is_packed = false;
   Stamp fields_expire = Stamp::never();  // see redis::KeyEntry
   // The bytes that compression has saved.
@@ -252,10 +255,12 @@ struct KeyRecord {
                         item.value_bytes <= limits::kValueBytesMax &&
                         (!has_field_ttls || item.type == redis::Type::kHash);
   if (!item.is_collection()) {
+    record.logical_bytes = item.value_bytes;
     return is_valid && (!record.is_packed || record.stored.size() < value_bytes);
   }
   redis::CollectionHeader head;
   const bool is_head = redis::parse_head(record.stored, head) && head.bytes <= kNominalBytesMax * 2;
+  record.logical_bytes = head.fields.size();
   item.value = {};
   item.count = head.count;
   item.value_bytes += head.bytes;

@@ -91,6 +91,12 @@ class RedisBudgetTest : public ::testing::Test {
     leader->check_invariants();
   }
 
+  uint64_t steps_of(const std::string& text) {
+    const uint64_t before = leader->steps();
+    EXPECT_FALSE(run(text, {.kind = kAtomic}).starts_with('-')) << text.substr(0, 60);
+    return leader->steps() - before;
+  }
+
   std::optional<MachineAdapter<State>> leader;
   std::optional<MachineAdapter<State>> follower;
   CountingYielder yielder;
@@ -222,6 +228,45 @@ TEST_F(RedisBudgetTest, optimized_commands_are_charged_a_fixed_number_of_work_st
     run(times(256, command + ";"), {.kind = kAtomic});
     EXPECT_EQ(yielder.count, steps) << command;
   }
+}
+
+TEST_F(RedisBudgetTest, common_writes_cost_the_same_fixed_steps_alone_and_in_a_batch) {
+  const std::pair<std::string, uint64_t> charges[] = {{"set k " + times(64, "v"), 1001},
+                                                      {"set k v ex 100", 1002},
+                                                      {"incr n", 1003},
+                                                      {"hset h f v", 1004},
+                                                      {"lpush l element", 1005},
+                                                      {"zadd z incr 1 m", 1006},
+                                                      {"xadd x * f v", 1007},
+                                                      {"set k v;expire k 9;del k", 1008}};
+  for (const auto& [command, steps] : charges) {
+    start({});
+    EXPECT_EQ(steps_of(times(200, command + ";")), steps) << command;
+    start({});
+    uint64_t alone = 0;
+    for (int count = 0; count < 200; ++count) {
+      alone += steps_of(command);
+    }
+    EXPECT_EQ(alone, steps) << command;
+  }
+}
+
+TEST_F(RedisBudgetTest, the_metadata_in_the_record_of_a_key_does_not_affect_a_charge) {
+  start({});
+  for (size_t size = 1; size <= kWorkPerStep; ++size) {
+    run("set a " + times(size, "v") + ";set b " + times(size, "v") + " ex 100");
+    EXPECT_EQ(steps_of("del a"), steps_of("del b")) << size;
+  }
+}
+
+TEST_F(RedisBudgetTest, a_transaction_of_100000_sets_fits_a_tenth_of_the_budget) {
+  start({redis::WorkBudget().steps / 10, redis::WorkBudget().memory_bytes / 10});
+  const std::string value(64, 'v');
+  std::string text;
+  for (int number = 100'000; number < 200'000; ++number) {
+    text += "set twenty-byte-k:" + std::to_string(number) + " " + value + ";";
+  }
+  EXPECT_TRUE(run(text, {.kind = kAtomic}) == times(100'000, "+OK\r\n"));
 }
 
 }  // namespace

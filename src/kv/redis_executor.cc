@@ -39,13 +39,6 @@ constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
 // entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
-// The cost of one change to the table, in steps of redis::WorkBudget. It includes the cost of a
-// possible rollback. In a large table, the change and the rollback each cause several CPU cache
-// misses.
-constexpr uint64_t kStepsPerChange = 14;
-// Each record counts this many bytes against a command's memory budget, in addition to its key and
-// value. A constant is used because the real overhead differs between replicas.
-constexpr uint64_t kRecordOverheadBytes = 32;
 
 void reuse(std::string& buffer) {
   buffer.clear();
@@ -369,7 +362,7 @@ Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& s
   const bool is_atomic = run.kind == RedisBatch::Kind::kAtomic;
   const uint64_t work_max =
       keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
-  const uint64_t bytes_max = keys_.table().bytes() + kPipelineWorkBytes;
+  const uint64_t bytes_max = keys_.change_cost().memory_bytes + kPipelineWorkBytes;
   for (Reader reader(ran.held ? run.commands : run.otherwise);
        redis::read_command(reader, words_);) {
     if (keys_.work() > work_max) {
@@ -380,7 +373,7 @@ Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& s
     }
     if (!is_atomic && session.store != nullptr) {
       if (session.steps + session.lua_steps > budget_.steps / kPipelineStepsDivisor ||
-          keys_.table().bytes() > bytes_max) {
+          keys_.change_cost().memory_bytes > bytes_max) {
         break;
       }
       // Reset the work limit for each pipelined command, so that batching cannot make it fail.
@@ -638,8 +631,7 @@ void RedisStore::begin() {
     }
     drains_.reset();
     nominal_bytes_before_ = nominal_bytes(keys_.table());
-    table_memory_bytes_before_ = table_memory_bytes();
-    journal_bytes_before_ = part_.undo_.journal().bytes();
+    memory_bytes_before_ = keys_.change_cost().memory_bytes;
   }
   part_.undo_.begin();
   collected_work_ = work();
@@ -651,25 +643,12 @@ void RedisStore::undo() {
   collected_work_ = work();
 }
 
+// A fraction of a step is left for the next call, so that the cost of a command does not depend on
+// how often it is collected.
 RedisStore::WriteCost RedisStore::collect_cost() {
-  const uint64_t before = std::exchange(collected_work_, work());
-  const uint64_t growth =
-      std::max(table_memory_bytes(), table_memory_bytes_before_) - table_memory_bytes_before_;
-  return {.steps = (collected_work_ - before) / kWorkPerStep,
-          .memory_bytes = part_.undo_.journal().bytes() - journal_bytes_before_ + growth};
-}
-
-// Returns the work done so far, which counts against a command's work limit. The number of table
-// changes is taken from the undo journal, because the journal also has the indirect ones, such as
-// index updates and the removal of expired keys.
-uint64_t RedisStore::work() const {
-  const UndoJournal& journal = part_.undo_.journal();
-  return journal.size() * kStepsPerChange * kWorkPerStep + journal.bytes() + keys_.work() +
-         written_bytes_;
-}
-
-uint64_t RedisStore::table_memory_bytes() const {
-  return keys_.table().bytes() + keys_.table().size() * kRecordOverheadBytes;
+  const uint64_t steps = (work() - collected_work_) / kWorkPerStep;
+  collected_work_ += steps * kWorkPerStep;
+  return {steps, keys_.change_cost().memory_bytes - memory_bytes_before_};
 }
 
 // Only the outermost commit checks the quota, so it applies to the net growth of a whole script or

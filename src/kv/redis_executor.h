@@ -187,10 +187,11 @@ class RedisStore final : public redis::Store {
            (keys_.spaces().has_any_quota() || run_->growth != RedisBatch::GrowthPolicy::kAny);
   }
   [[nodiscard]] Status check_growth() const;
-  // These return an estimate of the work done so far, and the table's memory usage. To get the cost
-  // of a command, call them before and after it, and take the difference.
-  [[nodiscard]] uint64_t work() const;
-  [[nodiscard]] uint64_t table_memory_bytes() const;
+  // Returns the work charged so far. The difference between two calls is the cost of the changes
+  // in between, including indirect ones such as index updates and the removal of expired keys.
+  [[nodiscard]] uint64_t work() const {
+    return keys_.change_cost().work + keys_.work() + written_bytes_;
+  }
 
   RedisExecutor& part_;
   KeyStore& keys_;
@@ -204,11 +205,10 @@ class RedisStore final : public redis::Store {
   // begin() was of that kind. Unset until that write.
   std::optional<bool> drains_;
   uint64_t nominal_bytes_before_ = 0;
-  uint64_t table_memory_bytes_before_ = 0;
-  uint64_t journal_bytes_before_ = 0;
+  uint64_t memory_bytes_before_ = 0;
   uint64_t written_bytes_ =
       0;  // the size of written rows and messages, which KeyStore does not count
-  uint64_t collected_work_ = 0;  // work() at the last collect_cost()
+  uint64_t collected_work_ = 0;  // the part of work() that collect_cost() must not report
 };
 
 }  // namespace quorate::kv

@@ -55,12 +55,18 @@ void RedisRows::put(const Table::LookupHint& place, std::string_view record) {
   const bool is_valid =
       (!place.found() || derive(key, table_.record(place), -1)) && derive(key, record, 1);
   ASSERT(is_valid);
+  if (place.found()) {
+    change_cost_.charge_update(key.size(), table_.record(place).size(), record.size());
+  } else {
+    change_cost_.charge_insert(key.size(), record.size());
+  }
   table_.put(place, {record, {}});
 }
 
 void RedisRows::erase(const Table::LookupHint& place) {
   const bool is_valid = derive(place.key(), table_.record(place), -1);
   ASSERT(is_valid);
+  change_cost_.charge_erase(place.key().size(), table_.record(place).size());
   table_.erase(place);
 }
 

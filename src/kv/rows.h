@@ -32,6 +32,7 @@
 #include <string_view>
 #include <vector>
 
+#include "kv/change_cost.h"
 #include "kv/change_sequencer.h"
 #include "kv/record.h"
 #include "state/deadline_queue.h"
@@ -146,6 +147,7 @@ class RedisRows {
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
   void clear();
 
+  [[nodiscard]] ChangeCost change_cost() const { return change_cost_; }
   [[nodiscard]] bool has_garbage() const { return garbage_ > 0; }
   [[nodiscard]] Stamp next_pop_expiry() const { return unacked_pops_.next(); }
   // The ids of up to kExpireItemsMax blocking pops that were not acknowledged in time, and whose
@@ -169,6 +171,7 @@ class RedisRows {
 
   Table& table_;
   const ChangeSequencer& log_;
+  ChangeCost change_cost_;
   uint64_t garbage_ = 0;
   std::map<uint64_t, SubscribedNode> listeners_;
   EvictionState eviction_;

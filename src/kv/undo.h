@@ -32,7 +32,6 @@ class UndoLog {
   void undo(Yielder* yielder);
 
   [[nodiscard]] bool is_idle() const { return marks_.empty() && journal_.size() == 0; }
-  [[nodiscard]] const UndoJournal& journal() const { return journal_; }
 
  private:
   struct Savepoint {

@@ -146,11 +146,11 @@ class Store : public StoreView {
   virtual void note_write(bool is_allowed_when_full) = 0;
 
   // The work and memory that writes have consumed, to be charged to the command's budget. The cost
-  // includes the store's own writes, such as updating indexes and removing expired keys. All
-  // replicas compute the same cost.
+  // includes the store's own writes, such as updating indexes and removing expired keys. It
+  // depends only on the logical sizes of the changes (kv/change_cost.h).
   struct WriteCost {
     uint64_t steps = 0;         // since the last call, or the last begin() or undo()
-    uint64_t memory_bytes = 0;  // undo records and growth since the outermost begin()
+    uint64_t memory_bytes = 0;  // old values and growth since the outermost begin()
   };
   [[nodiscard]] virtual WriteCost collect_cost() = 0;
 };

@@ -442,12 +442,10 @@ void UndoJournal::add(std::string_view key, std::optional<std::string_view> reco
   blocks_.back().append(key).append(record.value_or(""));
   sizes_.push_back({static_cast<uint32_t>(key.size()),
                     record.has_value() ? static_cast<uint32_t>(record->size()) : kAbsent});
-  bytes_ += bytes + sizeof(EntrySizes);
 }
 
 void UndoJournal::remove_last() {
   blocks_.back().resize(blocks_.back().size() - sizes_.back().bytes());
-  bytes_ -= sizes_.back().bytes() + sizeof(EntrySizes);
   sizes_.pop_back();
   while (blocks_.size() > 1 && blocks_.back().empty()) {
     blocks_.pop_back();
@@ -460,7 +458,6 @@ void UndoJournal::clear() {
     block.clear();
   }
   sizes_.clear();
-  bytes_ = 0;
 }
 
 }  // namespace quorate::state

@@ -63,7 +63,6 @@ class UndoJournal {
   void clear();
 
   [[nodiscard]] size_t size() const { return sizes_.size(); }
-  [[nodiscard]] uint64_t bytes() const { return bytes_; }
 
  private:
   static constexpr size_t kBlockBytes = 64 * 1024;
@@ -76,7 +75,6 @@ class UndoJournal {
 
   std::vector<std::string> blocks_;
   std::deque<EntrySizes> sizes_;
-  uint64_t bytes_ = 0;
 };
 
 class Table {
