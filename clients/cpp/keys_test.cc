@@ -192,6 +192,15 @@ TEST_F(RemoteKeysTest, a_client_uses_the_keys_of_its_configured_keyspace) {
   EXPECT_EQ(connect("none")->get("k").wait().status().code(), Code::kNotFound);
 }
 
+TEST_F(RemoteKeysTest, a_watch_omits_the_value_if_part_of_a_large_string_changes) {
+  auto watch = client_->watch("journal").wait();
+  ASSERT_TRUE(watch.ok()) << watch.status().to_string();
+  for (const bool exists : {false, true}) {
+    ASSERT_TRUE(client_->command({"SETRANGE", "journal", "5000", "x"}).wait().ok());
+    EXPECT_EQ((*watch)->next().wait().value().value_omitted, exists);
+  }
+}
+
 TEST_F(RemoteKeysTest, a_collection_has_a_type_and_a_count_instead_of_a_value) {
   auto watch = client_->watch("jobs").wait();
   ASSERT_TRUE(watch.ok()) << watch.status().to_string();

@@ -38,6 +38,8 @@ Change change_of(Reply& event) {
   if (event.items.size() > 8) {
     change.type = std::move(event.items[7].text);
     change.count = static_cast<uint64_t>(event.items[8].integer);
+  } else if (change.kind == Change::Kind::kPut) {
+    change.value_omitted = event.items[3].kind != Reply::Kind::kText;
   }
   return change;
 }

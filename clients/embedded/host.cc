@@ -88,6 +88,7 @@ class LocalWatchSink final : public kv::Watches::Sink {
     change.kind = kind_of(each.kind);
     change.key = each.key;
     change.value = each.value;
+    change.value_omitted = each.value_omitted;
     change.type = redis::name_of(each.type);
     change.count = each.count;
     change.version = each.version;

@@ -129,9 +129,9 @@ inline constexpr int64_t kTtlMillisMax = int64_t{100} * 366 * 86'400 * 1'000;
 // The maximum number of keyspaces in a cluster. Every stored key contains its keyspace's number, so
 // these numbers should stay short.
 inline constexpr uint32_t kKeyspacesMax = 1'000'000;
-// Values of this size or more are compressed, unless the keyspace sets its own threshold. Smaller
-// values do not shrink enough to be worth the work.
-inline constexpr uint64_t kKvCompressAboveDefault = 1024;
+// Values are not compressed unless their keyspace sets a threshold, because reading even one bit of
+// a compressed value decompresses all of it.
+inline constexpr uint64_t kKvCompressAboveDefault = 0;
 // The size of the largest value that is compressed. Compressing a larger value would block the
 // event loop for a millisecond.
 inline constexpr size_t kKvCompressBytesMax = 256 * 1024;

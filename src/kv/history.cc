@@ -16,6 +16,7 @@ constexpr uint8_t kHadPrevious = 1;
 constexpr uint8_t kValueIsPacked = 2;
 constexpr uint8_t kPreviousIsPacked = 4;
 constexpr uint8_t kEnds = 8;
+constexpr uint8_t kValueOmitted = 16;
 constexpr unsigned kTypeShift = 5;
 // Flag in the kind byte: a varint follows with the number of revisions skipped before this change.
 constexpr uint8_t kSkips = 128;
@@ -89,6 +90,9 @@ void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, Ap
   if (change.had_previous) {
     tag |= kHadPrevious;
   }
+  if (change.value_omitted) {
+    tag |= kValueOmitted;
+  }
   if (entry.packed.value > 0) {
     tag |= kValueIsPacked;
   }
@@ -131,6 +135,7 @@ ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stam
   entry.change.revision = Revision(last.value() + 1 + ((kind & kSkips) != 0 ? reader.varint() : 0));
   entry.change.type = static_cast<redis::Type>(tag >> kTypeShift);
   entry.change.had_previous = (tag & kHadPrevious) != 0;
+  entry.change.value_omitted = (tag & kValueOmitted) != 0;
   entry.at = before + Duration::micros(read_signed(reader));
   entry.keyspace = reader.id<KeyspaceId>();
   entry.change.key = reader.bytes();

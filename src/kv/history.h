@@ -15,8 +15,8 @@
 //   old values   1 MiB  kPreviousBytesMax; further old values in the same log entry are omitted
 //   key names   40 MiB  a DeleteRange of 10,000 keys with the longest possible names
 //
-// Only a transaction can add more (up to limits::kKvWorkBytesMax), by copying large values or
-// appending to several of them. Its earliest changes are then dropped, and begin() moves past them.
+// Only a transaction can add more (up to limits::kKvWorkBytesMax), by copying large values.
+// Its earliest changes are then dropped, and begin() moves past them.
 #pragma once
 
 #include <algorithm>

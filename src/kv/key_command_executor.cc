@@ -164,6 +164,7 @@ Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
   }
   static_assert(kLargeWork == 1 + kPackingWork,
                 "a large value must cost as much as a compressed one");
+  constexpr uint64_t kLargeItemBytes = 1024;
   uint64_t work = 0;
   std::map<std::string_view, uint64_t> sizes;  // a key may occur more than once
   for (const PutMany::Item& item : command.items) {
@@ -172,8 +173,8 @@ Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
       size->second = keys_.read(command.keyspace, item.key, at).logical_bytes;
     }
     const uint64_t bytes = item.value.size();
-    work += bytes * (bytes >= limits::kKvCompressAboveDefault ? kLargeWork : 1) +
-            size->second / kRemovedPerWork + parsing_work * (size->second + bytes);
+    work += bytes * (bytes >= kLargeItemBytes ? kLargeWork : 1) + size->second / kRemovedPerWork +
+            parsing_work * (size->second + bytes);
     size->second = bytes;
   }
   if (work > limits::kKvWorkBytesMax) {

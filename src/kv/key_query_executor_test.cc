@@ -16,6 +16,7 @@ class KeyQueryExecutorTest : public KvComponentTest {
 };
 
 TEST_F(KeyQueryExecutorTest, a_decompressed_value_stays_valid_while_a_second_key_is_read) {
+  spaces.put(kShop, {.compress_revision = 1, .compress_above = 1'000});
   set("a", std::string(5'000, 'a'));
   set("b", std::string(5'000, 'b'));
   const Item first = queries.get(kShop, "a", context.at);

@@ -167,8 +167,10 @@ Status KeyStore::check_write(const KeyHandle& handle, std::string_view value, St
 
 // This function must not read the old value after it calls table_.put(), which may move or
 // overwrite that value.
-void KeyStore::write(KeyHandle& handle, std::string_view value, Stamp expires, redis::Type type,
-                     Stamp fields_expire) {
+void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_compress) {
+  const std::string_view value = key.value;
+  const Stamp expires = key.expires;
+  const redis::Type type = key.type;
   const Item& before = handle.item;
   const bool is_string = type == redis::Type::kString;
   redis::CollectionHeader head;
@@ -182,7 +184,7 @@ void KeyStore::write(KeyHandle& handle, std::string_view value, Stamp expires, r
   }
   charge_write(handle, is_string ? value.size() : head.fields.size());
   const uint64_t version = before.version + 1;
-  const bool is_packed = is_string && packs(handle.keyspace, value);
+  const bool is_packed = is_string && may_compress && packs(handle.keyspace, value);
   const std::string_view stored = is_packed ? stored_ : value;
   log_.append({.keyspace = handle.keyspace,
                .change = {.kind = Change::Kind::kPut,
@@ -196,7 +198,7 @@ void KeyStore::write(KeyHandle& handle, std::string_view value, Stamp expires, r
                .packed = {is_packed ? value.size() : 0, handle.is_packed ? before.value_bytes : 0},
                .expires = expires});
   set_due(due_, handle.key.view(), before.expires, expires);
-  set_due(fields_due_, handle.key.view(), handle.fields_expire, fields_expire);
+  set_due(fields_due_, handle.key.view(), handle.fields_expire, key.fields_expire);
   const size_t name_bytes = before.found() ? 0 : handle.name.size();
   const auto grown =
       static_cast<int64_t>(name_bytes + value.size() + head.bytes - before.value_bytes);
@@ -207,11 +209,12 @@ void KeyStore::write(KeyHandle& handle, std::string_view value, Stamp expires, r
       has_end(before.expires) * stored_size(handle.name, handle);
   spaces_.count(handle.keyspace, {before.found() ? 0 : 1, grown, saved, ending, ending_bytes});
   const Revision revision = log_.revision();
-  KeyHeader header(before.found() ? before.created : revision, revision, version, expires);
+  KeyHeader header(before.found() ? before.created : revision, revision, version, expires,
+                   is_string && value.size() >= kInPlaceBytesMin);
   if (is_packed) {
     header.set_packed(value.size());
   }
-  header.set_fields_expire(fields_expire);
+  header.set_fields_expire(key.fields_expire);
   header.set_type(type);
   const bool is_indexed = plan_entries(handle, is_string ? value : std::string_view());
   table_.put(handle.place, {header.view(), stored});
@@ -222,6 +225,42 @@ void KeyStore::write(KeyHandle& handle, std::string_view value, Stamp expires, r
     rows_.drop(old_head);
   }
   rows_.eviction().note_use(handle.key.view(), log_.at());
+}
+
+// An index must parse the whole value, and many patches cost more than one copy.
+bool KeyStore::can_patch(const KeyHandle& handle, redis::StringPatches patches) const {
+  constexpr size_t kBytesPerPatchMin = 512;
+  return handle.has_fixed_header && !handle.is_packed && indexes_.of(handle.keyspace).empty() &&
+         patches.size() <= handle.logical_bytes / kBytesPerPatchMin;
+}
+
+void KeyStore::patch(KeyHandle& handle, redis::StringPatches patches) {
+  const Item& before = handle.item;
+  const uint64_t version = before.version + 1;
+  log_.append({.keyspace = handle.keyspace,
+               .change = {.key = handle.name, .version = version, .value_omitted = true},
+               .expires = before.expires});
+  const KeyHeader header(before.created, log_.revision(), version, before.expires, true);
+  patch_header(handle, header);
+  const size_t header_bytes = header.view().size();
+  uint64_t size = before.value_bytes;
+  for (const redis::StringPatch& each : patches) {
+    const uint64_t begin = std::min(each.offset, size);  // the padding counts as written
+    work_ += each.end() - begin;
+    change_cost_.charge_update(handle.name.size(), std::min(each.end(), size) - begin,
+                               each.end() - begin);
+    size = std::max(size, each.end());
+    table_.patch(handle.place, {header_bytes + each.offset, each.bytes, header_bytes + size});
+  }
+  const auto grown = static_cast<int64_t>(size - before.value_bytes);
+  spaces_.count(handle.keyspace,
+                {.bytes = grown, .expiring_bytes = has_end(before.expires) * grown});
+  rows_.eviction().note_use(handle.key.view(), log_.at());
+}
+
+void KeyStore::patch_header(KeyHandle& handle, const KeyHeader& header) {
+  change_cost_.charge_update(handle.name.size(), 0, 0);
+  table_.patch(handle.place, {0, header.view(), header.view().size() + handle.stored.size()});
 }
 
 void KeyStore::charge_write(const KeyHandle& handle, uint64_t new_bytes) {
@@ -297,19 +336,23 @@ void KeyStore::touch(KeyHandle& handle, Stamp expires) {
   if (item.expires == expires) {
     return;
   }
-  charge_write(handle, handle.logical_bytes);
-  stored_.assign(handle.stored);  // copy the value, since put() overwrites the old record
   set_due(due_, handle.key.view(), item.expires, expires);
   const int64_t ending = has_end(expires) - has_end(item.expires);
   spaces_.count(handle.keyspace,
                 {.expiring = ending, .expiring_bytes = ending * stored_size(handle.name, handle)});
-  KeyHeader header(item.created, item.modified, item.version, expires);
+  KeyHeader header(item.created, item.modified, item.version, expires, handle.has_fixed_header);
   if (handle.is_packed) {
     header.set_packed(item.value_bytes);
   }
   header.set_fields_expire(handle.fields_expire);
   header.set_type(item.type);
-  table_.put(handle.place, {header.view(), stored_});
+  if (handle.has_fixed_header) {
+    patch_header(handle, header);
+  } else {
+    charge_write(handle, handle.logical_bytes);
+    stored_.assign(handle.stored);  // copy the value, since put() overwrites the old record
+    table_.put(handle.place, {header.view(), stored_});
+  }
   log_.note(handle.keyspace,
             {.kind = Change::Kind::kTouch, .key = handle.name, .version = item.version}, expires);
 }
@@ -414,6 +457,7 @@ void KeyStore::clear() {
   rows_.clear();
   spaces_.clear();
   indexes_.clear();
+  cardinalities_ = {};
   entry_ = {};
   work_ = 0;
   steps_ = 0;

@@ -97,8 +97,15 @@ class KeyStore {
   // Creates or replaces the key. Afterwards `handle` still has the key's previous version and
   // timestamps, but `handle.place` and the string_views into the old record are invalid.
   // REQUIRES: `value` does not point into the table.
-  void write(KeyHandle& handle, std::string_view value, Stamp expires,
-             redis::Type type = redis::Type::kString, Stamp fields_expire = Stamp::never());
+  void write(KeyHandle& handle, std::string_view value, Stamp expires) {
+    write(handle, {.value = value, .expires = expires});
+  }
+  void write(KeyHandle& handle, const redis::KeyEntry& key, bool may_compress = true);
+  // True if patch() can apply these patches. Otherwise the caller must write the whole string.
+  [[nodiscard]] bool can_patch(const KeyHandle& handle, redis::StringPatches patches) const;
+  // Changes parts of a string in place, as one new version. Watchers receive no value. The handle
+  // is invalid afterwards. REQUIRES: can_patch(), and the patches do not point into the table.
+  void patch(KeyHandle& handle, redis::StringPatches patches);
   // Removes the key, and resets the handle to that of a missing key. With `keeps_rows`, the
   // elements of a collection stay in the table, for RENAME. REQUIRES: the key exists.
   void remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows = false);
@@ -167,6 +174,7 @@ class KeyStore {
   [[nodiscard]] const ChangeSequencer& log() const { return log_; }
   [[nodiscard]] const KeyspaceTable& spaces() const { return spaces_; }
   [[nodiscard]] const SecondaryIndexes& indexes() const { return indexes_; }
+  [[nodiscard]] redis::CardinalityCache& cardinalities() { return cardinalities_; }
   // Checks the invariants of the table and of all data that is derived from it.
   void check_invariants() const;
   [[nodiscard]] bool wants_compaction() const {
@@ -189,6 +197,7 @@ class KeyStore {
   [[nodiscard]] bool locate(KeyHandle& handle);
   void make_room(KeyspaceId keyspace, Stamp at);
   void charge_write(const KeyHandle& handle, uint64_t new_bytes);
+  void patch_header(KeyHandle& handle, const KeyHeader& header);
   [[nodiscard]] bool packs(KeyspaceId keyspace, std::string_view value);
   [[nodiscard]] bool plan_entries(KeyHandle& handle, std::string_view value);
   void count_if_bucket(std::string_view table_key, int64_t sign);
@@ -209,6 +218,7 @@ class KeyStore {
   std::string stored_;  // the value of the current write, if it is compressed or copied
   DeadlineQueue due_;
   DeadlineQueue fields_due_;
+  redis::CardinalityCache cardinalities_;
 };
 
 }  // namespace quorate::kv

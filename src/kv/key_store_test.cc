@@ -24,6 +24,7 @@ TEST_F(KeyStoreTest, a_write_to_an_expired_key_records_the_expiry_as_a_separate_
 }
 
 TEST_F(KeyStoreTest, a_compressed_value_counts_with_its_original_size_and_survives_a_touch) {
+  spaces.put(kShop, {.compress_revision = 1, .compress_above = 1'000});
   const std::string value(5'000, 'x');
   set("a", value);
   KeyHandle handle(kShop, "a");

@@ -23,9 +23,9 @@ class KeyspaceExecutorTest : public KvComponentTest {
 TEST_F(KeyspaceExecutorTest, quota_and_compression_settings_are_versioned_independently) {
   EXPECT_EQ(steps_of(SetKeyspace{.keyspace = kShop, .revision = 5, .keys_max = 9}), 1u);
   EXPECT_EQ(steps_of(SetKeyspace{.keyspace = kShop, .revision = 4, .keys_max = 1}), 0u);
-  EXPECT_EQ(steps_of(SetCompression{.keyspace = kShop, .revision = 3, .above = 0}), 1u);
+  EXPECT_EQ(steps_of(SetCompression{.keyspace = kShop, .revision = 3, .above = 64}), 1u);
   EXPECT_EQ(spaces.record(kShop).keys_max, 9u);
-  EXPECT_EQ(spaces.record(kShop).compress_above, 0u);
+  EXPECT_EQ(spaces.record(kShop).compress_above, 64u);
 }
 
 TEST_F(KeyspaceExecutorTest, a_dropped_keyspace_is_deleted_incrementally_but_keeps_its_record) {

@@ -7,6 +7,7 @@
 #include <deque>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -229,12 +230,31 @@ TEST(kv_model, a_damaged_snapshot_is_refused_and_leaves_an_empty_state) {
   EXPECT_EQ(other->digest(), machine->digest());
 }
 
+// A watcher's copy of the keys. A value is unknown after an event that omits it.
+using Mirror = std::map<std::string, std::optional<std::string>>;
+
+void follow(const Change& change, Mirror& mirror) {
+  const std::string key(change.key);
+  const auto old = mirror.extract(key);
+  if (change.value_omitted) {
+    ASSERT_FALSE(old.empty());
+    EXPECT_TRUE(!old.mapped().has_value() || old.mapped()->size() >= kInPlaceBytesMin);
+    mirror[key] = std::nullopt;
+    return;
+  }
+  EXPECT_EQ(change.had_previous, !old.empty());
+  EXPECT_TRUE(old.empty() || !old.mapped().has_value() || *old.mapped() == change.previous);
+  if (change.kind == Change::Kind::kPut) {
+    mirror[key] = change.value;
+  }
+}
+
 // Reading the changes since any revision and applying them must give the current keys.
 TEST(kv_model, a_watcher_that_follows_the_changes_ends_with_the_same_keys) {
   for (uint64_t seed = 1; seed <= 10; ++seed) {
     Story story(seed);
     State state;
-    std::map<std::string, std::string> mirror;
+    Mirror mirror;
     Revision seen;
     for (uint64_t index = 1; index <= 800; ++index) {
       const std::string body = story.next();
@@ -247,29 +267,21 @@ TEST(kv_model, a_watcher_that_follows_the_changes_ends_with_the_same_keys) {
       const Answer answer = state.query(Query(Changes{{}, {}, seen, 0}), story.now());
       for (const Change& change : std::get<ChangeList>(answer).changes) {
         EXPECT_GT(change.revision, seen);
-        const auto found = mirror.find(std::string(change.key));
-        EXPECT_EQ(change.had_previous, found != mirror.end());
-        EXPECT_TRUE(!change.had_previous || change.previous == found->second);
-        mirror.erase(std::string(change.key));
-        if (change.kind == Change::Kind::kPut) {
-          mirror[std::string(change.key)] = change.value;
-        }
+        follow(change, mirror);
       }
       seen = std::get<ChangeList>(answer).through;
     }
     const Answer last = state.query(Query(Changes{{}, {}, seen, 0}), story.now());
     for (const Change& change : std::get<ChangeList>(last).changes) {
-      mirror.erase(std::string(change.key));
-      if (change.kind == Change::Kind::kPut) {
-        mirror[std::string(change.key)] = change.value;
-      }
+      follow(change, mirror);
     }
     // Expired keys that have not been removed yet are still in the mirror, so query at a time in
     // the past.
     const Answer page = state.query(Query(Scan{}), kBegin);
     EXPECT_EQ(std::get<ScanPage>(page).items.size(), mirror.size());
     for (const Item& item : std::get<ScanPage>(page).items) {
-      EXPECT_EQ(mirror.at(std::string(item.key)), item.value);
+      const std::optional<std::string>& value = mirror.at(std::string(item.key));
+      EXPECT_TRUE(!value.has_value() || *value == item.value);
     }
   }
 }

@@ -98,6 +98,8 @@ struct Change {
   // For a put, the Redis type of the key. `value` is empty unless the type is string.
   redis::Type type = redis::Type::kString;
   uint64_t count = 0;  // the number of elements of a collection
+  // True for a put that changed part of a large string. It has neither `value` nor `previous`.
+  bool value_omitted = false;
   static void fields(auto& self, auto& io) {
     io("kind", self.kind);
     io("revision", self.revision);
@@ -106,6 +108,7 @@ struct Change {
     io("version", self.version);
     io("type", self.type);
     io("count", self.count);
+    io("value_omitted", self.value_omitted);
     io("had_previous", self.had_previous);
     if (self.had_previous) {
       io("previous", self.previous);

@@ -14,6 +14,8 @@
 //            bit 1     the value is compressed (kv/packed.h), and its uncompressed size is present
 //            bits 2-4  the redis::Type
 //            bit 5     the expiry stamp of the hash's fields is present
+//            bit 6     the header has a fixed size: the first three numbers are u64, and the expiry
+//                      stamp is always present. See kInPlaceBytesMin
 //   For a collection such as a list, the value is its header (redis::CollectionHeader in
 //   redis/store.h).
 //
@@ -149,10 +151,23 @@ struct TableKeyParts {
   return parts;
 }
 
+// A string of at least this size is changed in place. Its header has a fixed size, so that a new
+// version or TTL does not move the value. Rewriting a smaller string costs little.
+inline constexpr size_t kInPlaceBytesMin = 4 * 1024;
+
 // The part of a key's record before its value.
 class KeyHeader {
  public:
-  KeyHeader(Revision created, Revision modified, uint64_t version, Stamp expires) {
+  KeyHeader(Revision created, Revision modified, uint64_t version, Stamp expires,
+            bool is_fixed = false) {
+    if (is_fixed) {
+      bytes_[size_++] = kIsFixed | kHasEnd;
+      append_fixed(modified.value());
+      append_fixed(modified - created);
+      append_fixed(version);
+      append_stamp(expires);
+      return;
+    }
     const bool has_end = expires != Stamp::never();
     bytes_[size_++] = has_end ? kHasEnd : 0;
     append(modified.value());
@@ -188,12 +203,13 @@ class KeyHeader {
   static constexpr char kIsPacked = 2;
   static constexpr int kTypeShift = 2;
   static constexpr char kHasFieldTtls = 32;
+  static constexpr char kIsFixed = 64;
 
  private:
-  void append_stamp(Stamp stamp) {
-    const auto micros = static_cast<uint64_t>(stamp.micros());
-    std::memcpy(bytes_ + size_, &micros, sizeof(micros));
-    size_ += sizeof(micros);
+  void append_stamp(Stamp stamp) { append_fixed(static_cast<uint64_t>(stamp.micros())); }
+  void append_fixed(uint64_t value) {
+    std::memcpy(bytes_ + size_, &value, sizeof(value));
+    size_ += sizeof(value);
   }
   void append(uint64_t value) {
     while (value >= 0x80) {
@@ -204,7 +220,7 @@ class KeyHeader {
   }
 
   size_t size_ = 0;
-  char bytes_[1 + 4 * 10 + 8];
+  char bytes_[1 + 4 * 10 + 2 * 8];
 };
 
 // The decoded record of a key.
@@ -218,6 +234,7 @@ struct KeyRecord {
   // type-specific fields of a collection's header. The rows of a collection are charged separately.
   uint64_t logical_bytes = 0;
   bool is_packed = false;
+  bool has_fixed_header = false;
   Stamp fields_expire = Stamp::never();  // see redis::KeyEntry
   // The bytes that compression has saved.
   [[nodiscard]] int64_t saved() const {
@@ -234,10 +251,12 @@ struct KeyRecord {
   Reader reader(bytes);
   Item& item = record.item;
   const uint8_t flags = reader.u8();
-  item.modified = reader.id<Revision>();
-  const uint64_t age = reader.varint();
+  record.has_fixed_header = (flags & KeyHeader::kIsFixed) != 0;
+  const auto number = [&] { return record.has_fixed_header ? reader.u64() : reader.varint(); };
+  item.modified = Revision(number());
+  const uint64_t age = number();
   item.created = item.modified - age;
-  item.version = reader.varint();
+  item.version = number();
   if ((flags & kHasEnd) != 0) {
     item.expires = reader.stamp();
   }
@@ -248,11 +267,12 @@ struct KeyRecord {
   record.stored = reader.rest();
   item.value = record.is_packed ? std::string_view() : record.stored;
   item.value_bytes = record.is_packed ? value_bytes : record.stored.size();
-  item.type =
-      static_cast<redis::Type>((flags & ~KeyHeader::kHasFieldTtls) >> KeyHeader::kTypeShift);
+  item.type = static_cast<redis::Type>(
+      (flags & ~(KeyHeader::kHasFieldTtls | KeyHeader::kIsFixed)) >> KeyHeader::kTypeShift);
   item.count = 0;
   const bool is_valid = reader.ok() && age <= item.modified.value() && item.found() &&
                         item.value_bytes <= limits::kValueBytesMax &&
+                        (!record.has_fixed_header || (flags & kHasEnd) != 0) &&
                         (!has_field_ttls || item.type == redis::Type::kHash);
   if (!item.is_collection()) {
     record.logical_bytes = item.value_bytes;

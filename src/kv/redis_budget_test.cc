@@ -216,9 +216,9 @@ TEST_F(RedisBudgetTest, optimized_commands_are_charged_a_fixed_number_of_work_st
   run("setrange string 5000 x;sadd few m1 m50 other;sadd small" + numbered(100, " m") +
       ";sadd large" + numbered(200, " m"));
   const std::pair<std::string, uint64_t> charges[] = {
-      {"bitcount string", 204},
-      {"bitcount string 3 4106", 204},
-      {"bitcount string 8185 16450 bit", 180},
+      {"bitcount string", 47},
+      {"bitcount string 3 4106", 40},
+      {"bitcount string 8185 16450 bit", 16},
       {"keys *", 20},
       {"zinter 3 small large small", 2641},
       {"zdiff 4 large few missing small", 4138},
@@ -231,14 +231,14 @@ TEST_F(RedisBudgetTest, optimized_commands_are_charged_a_fixed_number_of_work_st
 }
 
 TEST_F(RedisBudgetTest, common_writes_cost_the_same_fixed_steps_alone_and_in_a_batch) {
-  const std::pair<std::string, uint64_t> charges[] = {{"set k " + times(64, "v"), 1001},
-                                                      {"set k v ex 100", 1002},
-                                                      {"incr n", 1003},
-                                                      {"hset h f v", 1004},
-                                                      {"lpush l element", 1005},
-                                                      {"zadd z incr 1 m", 1006},
-                                                      {"xadd x * f v", 1007},
-                                                      {"set k v;expire k 9;del k", 1008}};
+  const std::pair<std::string, uint64_t> charges[] = {{"set k " + times(64, "v"), 4799},
+                                                      {"set k v ex 100", 4400},
+                                                      {"incr n", 4400},
+                                                      {"hset h f v", 4600},
+                                                      {"lpush l element", 6600},
+                                                      {"zadd z incr 1 m", 5399},
+                                                      {"xadd x * f v", 6496},
+                                                      {"set k v;expire k 9;del k", 14000}};
   for (const auto& [command, steps] : charges) {
     start({});
     EXPECT_EQ(steps_of(times(200, command + ";")), steps) << command;
@@ -249,6 +249,17 @@ TEST_F(RedisBudgetTest, common_writes_cost_the_same_fixed_steps_alone_and_in_a_b
     }
     EXPECT_EQ(alone, steps) << command;
   }
+}
+
+TEST_F(RedisBudgetTest, a_part_of_a_string_costs_the_same_whatever_the_size_of_the_string) {
+  start({});
+  const std::string commands =
+      "append k x;setrange k 70 x;setbit k 9 1;bitfield k incrby u32 99 1;expire k 9;persist k;"
+      "getrange k 5 9;strlen k;bitcount k 0 9";
+  run("setrange k 10000 x");
+  const uint64_t steps = steps_of(commands);
+  run("del k;setrange k 1000000 x");
+  EXPECT_EQ(steps_of(commands), steps);
 }
 
 TEST_F(RedisBudgetTest, the_metadata_in_the_record_of_a_key_does_not_affect_a_charge) {

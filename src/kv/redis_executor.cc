@@ -576,13 +576,32 @@ std::string RedisStore::keys_prefix(redis::DbIndex db) const {
 }
 
 Status RedisStore::put(redis::DbKey at, const redis::KeyEntry& key) {
-  part_.copied_.assign(key.value);
   OwningKeyHandle handle(*this, at);
-  if (key.type == redis::Type::kString && !keys_.indexes().empty()) {
-    RETURN_IF_ERROR(
-        keys_.indexes().check_unique(handle.keyspace, handle.name, part_.copied_, now_));
+  return write(handle, key, true);
+}
+
+Status RedisStore::patch(redis::DbKey at, redis::StringPatches patches) {
+  OwningKeyHandle handle(*this, at);
+  if (keys_.can_patch(handle, patches)) {
+    keys_.patch(handle, patches);
+    return Status::success();
   }
-  keys_.write(handle, part_.copied_, key.expires, key.type, key.fields_expire);
+  keys_.open(handle);
+  std::string& value = part_.copied_.assign(handle.item.value);
+  for (const redis::StringPatch& each : patches) {
+    value.resize(std::max<size_t>(value.size(), each.end()));
+    each.bytes.copy(value.data() + each.offset, each.bytes.size());
+  }
+  // A large string is left uncompressed, so that its next change can be made in place.
+  return write(handle, {.value = value, .expires = handle.item.expires},
+               value.size() < kInPlaceBytesMin);
+}
+
+Status RedisStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_compress) {
+  if (key.type == redis::Type::kString && !keys_.indexes().empty()) {
+    RETURN_IF_ERROR(keys_.indexes().check_unique(handle.keyspace, handle.name, key.value, now_));
+  }
+  keys_.write(handle, key, may_compress);
   return Status::success();
 }
 

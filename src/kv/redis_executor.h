@@ -160,8 +160,12 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] uint64_t revision() const override { return part_.log_.revision().value(); }
   [[nodiscard]] bool has_listeners() const override { return keys_.has_listeners(); }
   [[nodiscard]] uint8_t frequency_of(redis::DbKey at) const override;
+  [[nodiscard]] redis::CardinalityCache& cardinalities() const override {
+    return keys_.cardinalities();
+  }
 
   [[nodiscard]] Status put(redis::DbKey at, const redis::KeyEntry& key) override;
+  [[nodiscard]] Status patch(redis::DbKey at, redis::StringPatches patches) override;
   void remove(redis::DbKey at, bool keeps_rows) override;
   void expire(redis::DbKey at, Stamp expires) override;
   void put_row(const Table::LookupHint& place, std::string_view value) override;
@@ -186,6 +190,7 @@ class RedisStore final : public redis::Store {
     return run_ != nullptr &&
            (keys_.spaces().has_any_quota() || run_->growth != RedisBatch::GrowthPolicy::kAny);
   }
+  [[nodiscard]] Status write(KeyHandle& handle, const redis::KeyEntry& key, bool may_compress);
   [[nodiscard]] Status check_growth() const;
   // Returns the work charged so far. The difference between two calls is the cost of the changes
   // in between, including indirect ones such as index updates and the removal of expired keys.

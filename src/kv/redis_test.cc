@@ -202,7 +202,7 @@ TEST_F(KvRedis, published_messages_survive_large_writes_but_not_a_rollback) {
   rig_("publish news first");
   const Revision first = state().revision();
   for (int count = 0; count < 8; ++count) {
-    rig_("setrange large 8000000 x");
+    rig_.run({"set", "large", std::string(8'000'000, 'x')});
   }
   std::string commands;
   redis::append_command(std::vector<std::string_view>{"publish", "news", "undone"}, commands);

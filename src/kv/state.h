@@ -144,6 +144,9 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }
   [[nodiscard]] uint64_t steps() const { return keys_.total_steps(); }
+  [[nodiscard]] bool has_indexes(KeyspaceId keyspace) const {
+    return !indexes_.of(keyspace).empty();
+  }
   [[nodiscard]] size_t memory_bytes() const;
   struct MemoryStats {
     // The part of memory_bytes() that counts against the node's limit. It leaves out free blocks

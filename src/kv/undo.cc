@@ -31,21 +31,7 @@ void UndoLog::undo(Yielder* yielder) {
   const Savepoint mark = marks_.back();
   table_.set_journal(nullptr);  // the rollback itself must not be journaled
   for (size_t steps = 0; journal_.size() > mark.journal; journal_.remove_last()) {
-    const UndoJournal::UndoRecord old = journal_.last();
-    const Table::LookupHint place = table_.locate(old.key);
-    std::string_view record;
-    if (place.found()) {
-      record = table_.record(place);
-    }
-    steps += 1 + (record.size() + old.record.value_or("").size()) / kUndoBytesPerStep;
-    const bool is_derived = (!place.found() || keys_.derive(old.key, record, -1)) &&
-                            (!old.record.has_value() || keys_.derive(old.key, *old.record, 1));
-    ASSERT(is_derived, "the rollback found an invalid record");
-    if (old.record.has_value()) {
-      table_.put(place, {*old.record, {}});
-    } else {
-      table_.erase(place);
-    }
+    steps += 1 + restore(journal_.last()) / kUndoBytesPerStep;
     if (yielder != nullptr && steps >= kUndoStepsPerYield) {
       steps = 0;
       // A request to stop is ignored, because a rollback must run to completion.
@@ -55,6 +41,32 @@ void UndoLog::undo(Yielder* yielder) {
   table_.set_journal(&journal_);
   log_.return_to(mark.log);
   end();
+}
+
+// Undoes one change. Returns the number of bytes that it has removed and written.
+size_t UndoLog::restore(const UndoJournal::UndoRecord& old) {
+  const auto derive = [&](std::string_view record, int64_t sign) {
+    const bool is_derived = keys_.derive(old.key, record, sign);
+    ASSERT(is_derived, "the rollback found an invalid record");
+  };
+  Table::LookupHint place = table_.locate(old.key);
+  size_t bytes = 0;
+  if (place.found()) {
+    bytes = table_.record(place).size();
+    derive(table_.record(place), -1);
+  }
+  if (old.patch.has_value()) {
+    table_.patch(place, *old.patch);
+    derive(table_.record(place), 1);
+    return bytes - old.patch->record_bytes + 2 * old.patch->bytes.size();
+  }
+  if (!old.record.has_value()) {
+    table_.erase(place);
+    return bytes;
+  }
+  derive(*old.record, 1);
+  table_.put(place, {*old.record, {}});
+  return bytes + old.record->size();
 }
 
 }  // namespace quorate::kv

@@ -39,6 +39,8 @@ class UndoLog {
     ChangeSequencer::Savepoint log;
   };
 
+  [[nodiscard]] size_t restore(const UndoJournal::UndoRecord& old);
+
   Table& table_;
   ChangeSequencer& log_;
   KeyStore& keys_;

@@ -39,6 +39,12 @@ class WorkLimitTest : public ::testing::Test {
     const std::string value(bytes, 'v');
     ASSERT_TRUE(std::holds_alternative<PutResult>(apply(Put{.key = key, .value = value})));
   }
+  Code copy_with_the_last() {
+    std::string commands;
+    redis::append_command(std::vector<std::string_view>{"copy", "big", "copy", "replace"},
+                          commands);
+    return code_of(apply_with_the_last(RedisBatch{.commands = commands}));
+  }
   size_t bytes_of(std::string_view key) const { return state_.get({}, key, kNow).value.size(); }
   static Code code_of(const auto& answer) {
     const Status* const status = std::get_if<Status>(&answer);
@@ -54,8 +60,8 @@ TEST_F(WorkLimitTest, a_transaction_that_copies_too_much_is_undone) {
   Txn txn;
   txn.then.emplace_back(Put{.key = "first", .value = "1"});
   for (int i = 0; i < 600; ++i) {
-    txn.then.emplace_back(SetRange{.key = "big", .value = "x"});
-    txn.then.emplace_back(Get{.key = "first"});
+    txn.then.emplace_back(Delete{.key = "big"});
+    txn.then.emplace_back(SetRange{.key = "big", .offset = 8 * kMebibyte - 1, .value = "x"});
   }
   const Revision before = state_.revision();
   EXPECT_EQ(request(txn), Code::kTooLarge);
@@ -73,14 +79,14 @@ TEST_F(WorkLimitTest, a_transaction_is_undone_if_a_value_would_be_over_the_limit
   EXPECT_EQ(bytes_of("big"), 8 * kMebibyte - 2);
 }
 
-TEST_F(WorkLimitTest, a_touch_of_many_large_values_is_undone) {
+TEST_F(WorkLimitTest, a_touch_of_many_large_values_does_not_copy_them) {
   const std::vector<std::string_view> keys = {"0", "1", "2", "3", "4", "5", "6", "7", "8", "9"};
   for (const std::string_view key : keys) {
     put(key, 8 * kMebibyte);
   }
   const Expiration minute = Expiration::lasting(Duration::seconds(60));
-  EXPECT_EQ(request(TouchMany{.lifetime = minute, .keys = keys}), Code::kTooLarge);
-  EXPECT_EQ(state_.usage().expiring, 0u);
+  EXPECT_EQ(request(TouchMany{.lifetime = minute, .keys = keys}), Code::kOk);
+  EXPECT_EQ(state_.usage().expiring, keys.size());
 }
 
 TEST_F(WorkLimitTest, a_batch_whose_values_cost_too_much_to_index_is_refused) {
@@ -92,7 +98,8 @@ TEST_F(WorkLimitTest, a_batch_whose_values_cost_too_much_to_index_is_refused) {
   EXPECT_EQ(code_of(apply(PutMany{.items = {{"x", value}, {"y", "v"}}})), Code::kOk);
 }
 
-TEST_F(WorkLimitTest, a_transaction_that_repeatedly_copies_a_large_value_is_refused) {
+TEST_F(WorkLimitTest, a_transaction_that_repeatedly_changes_a_large_indexed_value_is_refused) {
+  (void)apply(CreateIndex{.index = "ages", .path = "age"});
   put("big", 8 * kMebibyte);
   Txn txn;
   for (int i = 0; i < 100; ++i) {
@@ -112,7 +119,7 @@ TEST_F(WorkLimitTest, the_commands_of_one_log_entry_share_one_work_limit) {
   put("big", 8 * kMebibyte - 100);
   ++index_;
   int done = 0;
-  while (request_with_the_last(Append{.key = "big", .value = "x"}) == Code::kOk) {
+  while (copy_with_the_last() == Code::kOk) {
     ASSERT_LT(++done, 100);
   }
   EXPECT_GE(done, 8);
@@ -142,12 +149,12 @@ TEST_F(WorkLimitTest, restoring_a_snapshot_resets_the_work_limit_of_the_current_
   }
   source.reset();
   ++index_;
-  while (request_with_the_last(Append{.key = "big", .value = "x"}) == Code::kOk) {
+  while (copy_with_the_last() == Code::kOk) {
   }
   state_.restore_begin();
   ASSERT_TRUE(state_.restore_piece(image).ok());
   ASSERT_TRUE(state_.restore_end().ok());
-  EXPECT_EQ(request_with_the_last(Append{.key = "big", .value = "x"}), Code::kOk);
+  EXPECT_EQ(copy_with_the_last(), Code::kOk);
 }
 
 // A command's work limit depends on whether there are indexes. A replica that restarts between two

@@ -420,21 +420,37 @@ void Call::charge_changes() {
 
 // No key can exist under an invalid name, such as an empty one. So a read reports the key as
 // missing, and only a write fails with an error.
-KeyEntry Call::find(DbKey at, bool with_value) {
+KeyEntry Call::peek(DbKey at, bool with_value) {
   const KeyEntry key = key_error(at.key).empty() ? session.view.find(at, with_value) : KeyEntry();
   if (lookups_to_count_ > 0) {
     --lookups_to_count_;
     ++(key.found ? session.lookups.hits : session.lookups.misses);
   }
-  // The value's size is charged to the budget in two cases: if the value was decompressed, or if
-  // the command runs as a read. A read cannot yield to the event loop, so it must not return many
-  // large values. The charge is capped at 1 MiB, so that a single value never exceeds the budget.
-  constexpr size_t kCountedBytesMax = 1024 * 1024;
-  const bool counts_value = key.was_decompressed || (with_value && session.store == nullptr);
-  const size_t bytes = counts_value ? std::min(key.value.size(), kCountedBytesMax) : 0;
-  const size_t bytes_per_step = key.was_decompressed ? 32 : 128;
-  maybe_yield(kLookupSteps + at.key.size() / 128 + bytes / bytes_per_step);
+  maybe_yield(kLookupSteps + at.key.size() / 128 + (key.was_decompressed ? key.bytes / 32 : 0));
   return key;
+}
+
+// A read cannot yield to the event loop, so it must not return many large values. The charge is
+// capped, so that a single value never exceeds the budget. A write pays for its reply instead.
+void Call::charge_read(size_t bytes) {
+  constexpr size_t kCountedBytesMax = 1024 * 1024;
+  if (session.store == nullptr) {
+    maybe_yield(std::min(bytes, kCountedBytesMax) / 128);
+  }
+}
+
+KeyEntry Call::find(DbKey at, bool with_value) {
+  const KeyEntry key = peek(at, with_value);
+  if (with_value) {
+    charge_read(key.value.size());
+  }
+  return key;
+}
+
+KeyEntry Call::peek_string(std::string_view key) {
+  const KeyEntry found = peek(address(key), true);
+  require(found.type == Type::kString, kWrongType);
+  return found;
 }
 
 KeyEntry Call::find(std::string_view key, Type type) {
@@ -462,6 +478,19 @@ void Call::put(DbKey at, const KeyEntry& key) {
   require_ok(store().put(at, key));
   if (is_new) {
     notify(KeyspaceEventClass::kNew, "new", at);
+  }
+  charge_changes();
+}
+
+void Call::patch_string(std::string_view key, StringPatches patches) {
+  for (const StringPatch& patch : patches) {
+    require_string_size(patch.end());
+  }
+  require(key_error(key).empty(), key_error(key));
+  const bool is_new = session.view.has_listeners() && !find(key).found;
+  require_ok(store().patch(address(key), patches));
+  if (is_new) {
+    notify(KeyspaceEventClass::kNew, "new", key);
   }
   charge_changes();
 }

@@ -272,17 +272,26 @@ class Call {
   [[nodiscard]] KeyEntry find(DbKey at, bool with_value = false);
   [[nodiscard]] KeyEntry find(std::string_view key, Type type);
   [[nodiscard]] KeyEntry find_string(std::string_view key) { return find(key, Type::kString); }
+  // Like find() and find_string(), for a command that reads only part of the value, and charges
+  // that part itself.
+  [[nodiscard]] KeyEntry peek(DbKey at, bool with_value);
+  [[nodiscard]] KeyEntry peek_string(std::string_view key);
+  // Charges for returning this many bytes of a string.
+  void charge_read(size_t bytes);
   // Sets how many of the command's next key lookups are counted in keyspace_hits or
   // keyspace_misses. By default, a read command counts all its lookups, and a write command none.
   // To match Redis, a write should count the keys that it only reads, and no key should be counted
   // twice.
   void count_lookups(size_t count = SIZE_MAX) { lookups_to_count_ = count; }
   // Stores a string under the key, and replaces any existing value of any type. The string must not
-  // be longer than limits::kValueBytesMax. An expiry time in the past removes the key.
+  // be longer than limits::kValueBytesMax, or point into a stored value. An expiry time in the past
+  // removes the key.
   void put_string(std::string_view key, std::string_view value, Stamp expires) {
     put(address(key), {.value = value, .expires = expires});
   }
   void put(DbKey at, const KeyEntry& key);
+  // Changes parts of a string; see Store::patch().
+  void patch_string(std::string_view key, StringPatches patches);
   // These return false if the key is not found.
   bool remove(std::string_view key) { return remove(address(key)); }
   bool remove(DbKey at);

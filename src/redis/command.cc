@@ -180,7 +180,7 @@ bool has_option(Arguments arguments, size_t first, std::string_view lower_word) 
 
 namespace {
 
-// Parses an offset. Returns UINT64_MAX if it is invalid or negative (relative to the string's end).
+// Parses an offset. Returns UINT64_MAX if it is invalid or negative.
 uint64_t offset_in(std::string_view word) {
   int64_t number = 0;
   const bool is_offset = state::parse_whole(word, number) && number >= 0;
@@ -190,33 +190,23 @@ uint64_t offset_in(std::string_view word) {
   return UINT64_MAX;
 }
 
-// Estimates the bytes that a command like SETRANGE copies: the size of the string after it is
-// padded up to `offset`. An offset beyond the size limit of a value gives 0, because the command is
-// then refused before it copies anything.
-uint64_t padded_size(uint64_t size, uint64_t offset) {
+// Returns the number of zeros that pad a string up to `offset`. An offset beyond the size limit of
+// a value gives 0, because the command is then refused before it writes anything.
+uint64_t padding_bytes(uint64_t size, uint64_t offset) {
   if (offset > limits::kValueBytesMax) {
     return 0;
   }
-  return std::max(size, offset);
+  return std::max(size, offset) - size;
 }
 
 }  // namespace
 
 uint64_t copied_up_to_byte(Arguments arguments, uint64_t size) {
-  return padded_size(size, offset_in(arguments[2]));
+  return padding_bytes(size, offset_in(arguments[2]));
 }
 
 uint64_t copied_up_to_bit(Arguments arguments, uint64_t size) {
-  return padded_size(size, offset_in(arguments[2]) / 8);
-}
-
-uint64_t range_copied(Arguments arguments, uint64_t size) {
-  const uint64_t begin = offset_in(arguments[2]);
-  const uint64_t end = std::min(size, offset_in(arguments[3]));
-  if (begin == UINT64_MAX) {
-    return size;
-  }
-  return end - std::min(end, begin);
+  return padding_bytes(size, offset_in(arguments[2]) / 8);
 }
 
 CopyEstimator Command::copied() const {

@@ -121,12 +121,10 @@ template <size_t kFirstOption>
 [[nodiscard]] uint64_t copied_with_get(Arguments arguments, uint64_t size) {
   return has_option(arguments, kFirstOption, "get") ? size : 0;
 }
-// These estimate how many bytes SETRANGE and SETBIT copy. Both commands copy the string, and pad it
-// with zeros up to the offset in their second argument.
+// These estimate how many bytes SETRANGE and SETBIT write to pad the string with zeros, up to
+// the offset in their second argument.
 [[nodiscard]] uint64_t copied_up_to_byte(Arguments arguments, uint64_t size);
 [[nodiscard]] uint64_t copied_up_to_bit(Arguments arguments, uint64_t size);
-// Estimates how many bytes GETRANGE copies, from the range in its second and third arguments.
-[[nodiscard]] uint64_t range_copied(Arguments arguments, uint64_t size);
 
 // Describes which arguments of a command are keys, as in the reply of Redis's COMMAND.
 struct KeyPositions {

@@ -19,8 +19,11 @@
 
 #include <array>
 #include <cstdint>
+#include <optional>
+#include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
 #include "base/time.h"
@@ -89,6 +92,38 @@ struct DbKey {
   std::string_view key;
 };
 
+// New bytes for part of a string. A string that ends before `offset` is padded with zeros.
+struct StringPatch {
+  uint64_t offset;
+  std::string_view bytes;
+  [[nodiscard]] uint64_t end() const { return offset + bytes.size(); }
+};
+using StringPatches = std::span<const StringPatch>;
+
+// Recent results of PFCOUNT on this replica, by the revision at which the HyperLogLog was last
+// changed. Only a read may add a result, because the revision of an undone write is used again.
+class CardinalityCache {
+ public:
+  void add(uint64_t revision, int64_t count) {
+    entries_.resize(kEntries);
+    entries_[revision % kEntries] = {revision, count};
+  }
+  [[nodiscard]] std::optional<int64_t> find(uint64_t revision) const {
+    if (entries_.empty() || entries_[revision % kEntries].revision != revision) {
+      return std::nullopt;
+    }
+    return entries_[revision % kEntries].count;
+  }
+
+ private:
+  static constexpr size_t kEntries = 4'093;  // a prime, because revisions often have a stride
+  struct Entry {
+    uint64_t revision;
+    int64_t count;
+  };
+  std::vector<Entry> entries_;
+};
+
 class StoreView {
  public:
   virtual ~StoreView() = default;
@@ -108,15 +143,21 @@ class StoreView {
   // Returns the key's LFU counter, as for OBJECT FREQ, or UINT8_MAX for a missing key. The counter
   // differs between replicas, so it must not influence a write. REQUIRES: an LFU policy is set.
   [[nodiscard]] virtual uint8_t frequency_of(DbKey) const { return 0; }
+  [[nodiscard]] virtual CardinalityCache& cardinalities() const = 0;
 };
 
 // Extends StoreView with write operations. Strings passed to these operations may point into
-// table().
+// table(), except for the new value of a key.
 class Store : public StoreView {
  public:
   // Creates or replaces a key. If this overwrites a collection with anything but an update of that
   // same collection, its elements are removed. Fails if the value violates a unique index.
+  // REQUIRES: the value does not point into table().
   [[nodiscard]] virtual Status put(DbKey at, const KeyEntry& key) = 0;
+  // Applies the patches in order, as one change that keeps the TTL. A missing key counts as an
+  // empty string. Fails like put(). REQUIRES: the key is no collection, and the bytes of the
+  // patches do not point into table().
+  [[nodiscard]] virtual Status patch(DbKey at, StringPatches patches) = 0;
   // Deletes a key. REQUIRES: the key exists. A collection's elements are separate records (rows),
   // and `keeps_rows` leaves them in place. The caller, RENAME, must then store the key's value
   // under another key.

@@ -820,7 +820,8 @@ class WatchSink final : public kv::Watches::Sink {
   static void write_change(const kv::Change& change, ReplyWriter& reply) {
     const bool is_collection = change.type != redis::Type::kString;
     reply.bulk(change.key);
-    write_if(change.kind == kv::Change::Kind::kPut && !is_collection, change.value, reply);
+    write_if(change.kind == kv::Change::Kind::kPut && !is_collection && !change.value_omitted,
+             change.value, reply);
     reply.integer(static_cast<int64_t>(change.version));
     reply.integer(static_cast<int64_t>(change.revision.value()));
     write_if(change.had_previous, change.previous, reply);

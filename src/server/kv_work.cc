@@ -39,6 +39,7 @@ constexpr size_t kEstimatedWordsMax = 65'536;
 
 uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now) {
   const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.db);
+  const bool is_indexed = state.has_indexes(keyspace);
   uint64_t bytes = 0;
   std::vector<std::string_view> words;
   redis::KeyUses uses;
@@ -49,10 +50,13 @@ uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now)
       if (command == nullptr || !redis::has_arity(command->arity, words)) {
         continue;
       }
-      // Most commands would copy nothing even if their key held the largest possible string. Skip
-      // those without looking up their keys.
+      // An index parses the whole string, even if only a part changes.
+      const bool parses = is_indexed && (command->flags & redis::kDenyOom) != 0;
+      // Most commands would copy little, whether their key is missing or holds the largest
+      // possible string. Skip those without looking up their keys.
       const redis::CopyEstimator estimate = command->copied();
-      if (estimate(words, limits::kValueBytesMax) == 0) {
+      if (!parses &&
+          estimate(words, 0) + estimate(words, limits::kValueBytesMax) < kLargeStringBytes) {
         continue;
       }
       if (words.size() > kEstimatedWordsMax) {
@@ -63,7 +67,7 @@ uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now)
       command->add_keys(words, uses);
       for (const redis::KeyUse& use : uses) {
         const uint64_t size = string_bytes(state.get_more({keyspace, use.key, false}, now));
-        const uint64_t copied = estimate(words, size);
+        const uint64_t copied = std::max(estimate(words, size), parses ? size : 0);
         if (copied >= kLargeStringBytes) {
           bytes += copied;
         }

@@ -127,6 +127,9 @@ TEST_F(KvPacingTest, small_commands_that_copy_a_large_value_are_proposed_one_at_
   write(kv::Put{.key = "big", .value = std::string(limits::kValueBytesMax - 10, 'x')});
   node_.answer();
   time_.advance(Duration::seconds(1));
+  std::string create_index;  // with an index, an append copies the whole value
+  kv::encode(kv::Command(kv::CreateIndex{.index = "ages", .path = "age"}), create_index);
+  ASSERT_TRUE(node_.machine->apply(create_index, {}, nullptr));
   write(kv::Append{.key = "big", .value = "1"});
   write(kv::Append{.key = "big", .value = "2"});
   write(kv::Touch{.key = "big", .lifetime = kv::Expiration::lasting(Duration::seconds(9))});
@@ -168,7 +171,10 @@ TEST_F(KvPacingTest, redis_commands_that_copy_a_large_value_are_throttled) {
     node_.reading.clear();
     return has_waited;
   };
-  EXPECT_TRUE(waits({"APPEND", "big", "x"}));
+  EXPECT_FALSE(waits({"APPEND", "big", "x"}));
+  EXPECT_FALSE(waits({"SETRANGE", "big", "8000000", "x"}));
+  EXPECT_FALSE(waits({"EXPIRE", "big", "9"}));
+  EXPECT_FALSE(waits({"GETRANGE", "big", "-9", "-1"}));
   EXPECT_TRUE(waits({"COPY", "big", "copy"}));
   EXPECT_TRUE(waits({"SET", "big", "x", "NX", "GET"}));
   EXPECT_TRUE(waits({"EVAL", "return 1", "1", "big"}));

@@ -37,7 +37,7 @@ uint16_t Slab::class_of(size_t bytes) {
 
 size_t Slab::bytes_of(uint16_t size_class) {
   if (size_class == kLargeClass) {
-    return sizeof(char*);
+    return sizeof(LargeBlock);
   }
   if (size_class <= kFineClasses) {
     return size_class * kUnit;
@@ -55,8 +55,20 @@ size_t Slab::capacity(size_t bytes) {
   return bytes_of(size_class);
 }
 
-char* Slab::large_at(const char* slot) {
-  char* block = nullptr;
+bool Slab::fits(Ref ref, size_t bytes) const {
+  const Chunk& chunk = chunks_[ref >> kBlockBits];
+  if (chunk.size_class != class_of(bytes)) {
+    return false;
+  }
+  if (chunk.size_class != kLargeClass) {
+    return true;
+  }
+  const LargeBlock large = large_at(chunk.at(ref & kBlockMask));
+  return bytes <= large.capacity && bytes > large.capacity / 2;
+}
+
+Slab::LargeBlock Slab::large_at(const char* slot) {
+  LargeBlock block{};
   std::memcpy(&block, slot, sizeof(block));
   return block;
 }
@@ -83,7 +95,7 @@ Slab::Ref Slab::allocate(size_t bytes) {
   }
   if (size_class == kLargeClass) {
     const size_t capacity_bytes = capacity(bytes);
-    auto* const large = static_cast<char*>(::operator new(capacity_bytes));
+    const LargeBlock large{static_cast<char*>(::operator new(capacity_bytes)), capacity_bytes};
     std::memcpy(chunk.at(block), &large, sizeof(large));
     large_bytes_ += capacity_bytes;
   }
@@ -98,8 +110,9 @@ void Slab::free(Ref ref, size_t bytes) {
   ASSERT(chunk.base != nullptr && chunk.live > 0 && chunk.size_class == class_of(bytes));
   char* const slot = chunk.at(block);
   if (chunk.size_class == kLargeClass) {
-    ::operator delete(large_at(slot));
-    large_bytes_ -= capacity(bytes);
+    const LargeBlock large = large_at(slot);
+    ::operator delete(large.bytes);
+    large_bytes_ -= large.capacity;
   }
   const bool was_full = is_full(chunk);
   std::memcpy(slot, &chunk.free_head, sizeof(chunk.free_head));
@@ -198,7 +211,7 @@ std::vector<uint16_t> Slab::live_blocks(const Chunk& chunk) {
 
 void Slab::free_large_blocks(const Chunk& chunk) {
   for (const uint16_t block : live_blocks(chunk)) {
-    ::operator delete(large_at(chunk.at(block)));
+    ::operator delete(large_at(chunk.at(block)).bytes);
   }
 }
 

@@ -4,8 +4,8 @@
 // A block from the general heap costs 8 bytes of header, 16 of rounding and an 8-byte pointer in
 // every index that refers to it. Here a reference has 4 bytes, and sizes are rounded to 8. Blocks
 // of one size class share chunks of 64 KiB; a chunk returns to the heap when its last block is
-// freed. Blocks over kSmallBytesMax are allocated from the heap, and their chunk holds only a
-// pointer to them.
+// freed. Blocks over kSmallBytesMax are allocated from the heap, and their chunk holds only
+// their address and capacity.
 //
 //   reference = chunk number (19 bits) | number of the block in its chunk (13 bits)
 //
@@ -17,6 +17,7 @@
 // may differ between replicas, so replicated state must not depend on their values.
 #pragma once
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
@@ -74,8 +75,7 @@ class Slab {
 
   // REQUIRES: bytes > 0. The block is not cleared.
   [[nodiscard]] Ref allocate(size_t bytes);
-  // REQUIRES: `bytes` is the size with which the block was allocated, or another size with the same
-  // capacity().
+  // REQUIRES: `bytes` is the size with which the block was allocated, or another size that fits().
   void free(Ref ref, size_t bytes);
   void clear();
 
@@ -95,7 +95,7 @@ class Slab {
     const Chunk& chunk = chunks_[ref >> kBlockBits];
     char* const slot = chunk.at(ref & kBlockMask);
     if (chunk.size_class == kLargeClass) {
-      return large_at(slot);
+      return large_at(slot).bytes;
     }
     return slot;
   }
@@ -124,6 +124,8 @@ class Slab {
 
   // Returns the rounded size of a block of `bytes`. The content can grow to this size in place.
   [[nodiscard]] static size_t capacity(size_t bytes);
+  // True if the block can hold `bytes`, and is not much too large for them.
+  [[nodiscard]] bool fits(Ref ref, size_t bytes) const;
   // The memory that was allocated from the heap.
   [[nodiscard]] size_t memory_bytes() const;
   // The part of memory_bytes() that is free for new blocks.
@@ -159,9 +161,14 @@ class Slab {
     [[nodiscard]] char* at(size_t block) const { return base + block * block_bytes; }
   };
 
+  struct LargeBlock {
+    char* bytes;
+    size_t capacity;
+  };
+
   static uint16_t class_of(size_t bytes);
   static size_t bytes_of(uint16_t size_class);
-  static char* large_at(const char* slot);
+  static LargeBlock large_at(const char* slot);
 
   uint32_t chunk_with_room(uint16_t size_class);
   void link(uint32_t number);
@@ -235,6 +242,29 @@ class SlabEntries {
     return true;
   }
 
+  // Truncates the record, or pads it with zeros. If that needs another block, the result is a new
+  // entry, and the caller must free the old one. A large block gets a quarter more than it needs,
+  // so that a series of appends takes linear time.
+  [[nodiscard]] Ref resize(Ref ref, size_t record_bytes) {
+    const EntrySizes sizes = sizes_at(slab_.at(ref));
+    const size_t total = kHeaderBytes + sizes.key + record_bytes;
+    const size_t kept = kHeaderBytes + sizes.key + std::min<size_t>(sizes.record, record_bytes);
+    Ref resized = ref;
+    if (!slab_.fits(ref, total)) {
+      resized = slab_.allocate(total > Slab::kSmallBytesMax ? total + total / 4 : total);
+      std::memcpy(slab_.at(resized), slab_.at(ref), kept);
+    }
+    char* const at = slab_.at(resized);
+    std::memset(at + kept, 0, total - kept);
+    set_sizes(at, sizes.key, record_bytes);
+    return resized;
+  }
+  // REQUIRES: the bytes end within the record, and do not point into this entry.
+  void overwrite(Ref ref, size_t offset, std::string_view bytes) {
+    char* const at = slab_.at(ref);
+    copy(at + kHeaderBytes + sizes_at(at).key + offset, bytes);
+  }
+
   void free(Ref ref) {
     const EntrySizes sizes = sizes_at(slab_.at(ref));
     slab_.free(ref, kHeaderBytes + sizes.key + sizes.record);
@@ -278,10 +308,13 @@ class SlabEntries {
       std::memcpy(to, bytes.data(), bytes.size());
     }
   }
-  static void fill(char* at, uint32_t key_bytes, const RecordParts& record) {
-    ASSERT(record.size() <= kKeyBytesMax);
-    const uint64_t sizes = record.size() << 24 | key_bytes;
+  static void set_sizes(char* at, uint32_t key_bytes, size_t record_bytes) {
+    ASSERT(record_bytes <= kKeyBytesMax);
+    const uint64_t sizes = record_bytes << 24 | key_bytes;
     std::memcpy(at, &sizes, kHeaderBytes);
+  }
+  static void fill(char* at, uint32_t key_bytes, const RecordParts& record) {
+    set_sizes(at, key_bytes, record.size());
     char* const to = at + kHeaderBytes + key_bytes;
     copy(to, record.head);
     copy(to + record.head.size(), record.body);

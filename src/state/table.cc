@@ -23,6 +23,22 @@ constexpr size_t kStepsMax = 2'000;
 constexpr size_t kImageHeaderBytesMax = 20;
 // The maximum size of a record: the largest value, plus room for a state machine's own header.
 constexpr uint64_t kRecordBytesMax = limits::kValueBytesMax + 64 * 1024;
+// A record is hashed in blocks of this size, so that a patch only hashes the blocks that it
+// changes. The last block is shorter, and may be empty.
+constexpr size_t kDigestBlockBytes = 256;
+
+// Sums the hashes of the record's blocks that contain the offsets from `first` to `last`.
+uint64_t digest_of_blocks(uint64_t key_hash, std::string_view record, size_t first = 0,
+                          size_t last = SIZE_MAX) {
+  constexpr uint64_t kSeedStep = 0x9e3779b97f4a7c15;
+  const size_t last_block = std::min(last, record.size()) / kDigestBlockBytes;
+  uint64_t sum = 0;
+  for (size_t block = first / kDigestBlockBytes; block <= last_block; ++block) {
+    sum += hash64(record.substr(block * kDigestBlockBytes, kDigestBlockBytes),
+                  key_hash + block * kSeedStep);
+  }
+  return sum;
+}
 
 }  // namespace
 
@@ -135,7 +151,7 @@ Table::Table(std::optional<char> unhashed)
 Table::~Table() { ASSERT(freeze_ == nullptr, "a snapshot source outlives its table"); }
 
 uint64_t Table::digest_of(std::string_view key, std::string_view record) {
-  return hash64(record, hash64(key));
+  return digest_of_blocks(hash64(key), record);
 }
 
 Table::LookupHint Table::locate(std::string_view key) const {
@@ -203,19 +219,52 @@ void Table::insert(const LookupHint& place, const RecordParts& record) {
 void Table::replace(const LookupHint& place, const RecordParts& record) {
   const std::string_view old = entries_.record(place.path_.found);
   const uint64_t key_hash = hash64(place.key_);
-  digest_ -= hash64(old, key_hash);
+  digest_ -= digest_of_blocks(key_hash, old);
   bytes_ -= old.size();
   Ref ref = place.path_.found;
   if (!entries_.assign(ref, record)) {
     ref = entries_.make(place.key_, record);
-    if (is_hashed(place.key_)) {
-      hash_.replace(place.hash_, place.path_.found, ref);
-    }
-    order_.replace(place.path_.found, ref);
-    entries_.free(place.path_.found);
+    move_entry(place, ref);
   }
-  digest_ += hash64(entries_.record(ref), key_hash);
+  digest_ += digest_of_blocks(key_hash, entries_.record(ref));
   bytes_ += record.size();
+}
+
+void Table::patch(LookupHint& place, const RecordPatch& change) {
+  const std::string_view old = record(place);
+  const size_t end = change.offset + change.bytes.size();
+  ASSERT(end <= change.record_bytes && change.record_bytes <= kRecordBytesMax);
+  const bool resizes = change.record_bytes != old.size();
+  const size_t first = std::min(change.offset, old.size());
+  const size_t last = resizes ? std::max(old.size(), change.record_bytes) : end;
+  record_steps_ += kChangeSteps + steps_for(place.key_.size() + last - first);
+  if (freeze_ != nullptr) {
+    keep_old(place);
+  }
+  if (journal_ != nullptr) {
+    ASSERT(change.record_bytes >= old.size());
+    journal_->add_patch(place.key_, {first, old.substr(first, end - first), old.size()});
+  }
+  const uint64_t key_hash = hash64(place.key_);
+  digest_ -= digest_of_blocks(key_hash, old, first, last);
+  bytes_ += change.record_bytes - old.size();
+  Ref& ref = place.path_.found;
+  if (const Ref resized = resizes ? entries_.resize(ref, change.record_bytes) : ref;
+      resized != ref) {
+    move_entry(place, resized);
+    ref = resized;
+  }
+  entries_.overwrite(ref, change.offset, change.bytes);
+  digest_ += digest_of_blocks(key_hash, entries_.record(ref), first, last);
+}
+
+// Points the indexes to a new entry with the same key, and frees the old entry.
+void Table::move_entry(const LookupHint& place, Ref target) {
+  if (is_hashed(place.key_)) {
+    hash_.replace(place.hash_, place.path_.found, target);
+  }
+  order_.replace(place.path_.found, target);
+  entries_.free(place.path_.found);
 }
 
 void Table::erase(const LookupHint& place) {
@@ -442,6 +491,25 @@ void UndoJournal::add(std::string_view key, std::optional<std::string_view> reco
   blocks_.back().append(key).append(record.value_or(""));
   sizes_.push_back({static_cast<uint32_t>(key.size()),
                     record.has_value() ? static_cast<uint32_t>(record->size()) : kAbsent});
+}
+
+void UndoJournal::add_patch(std::string_view key, const RecordPatch& patch) {
+  add(key, patch.bytes);
+  sizes_.back().patch_offset = static_cast<uint32_t>(patch.offset);
+  sizes_.back().patch_record_bytes = static_cast<uint32_t>(patch.record_bytes);
+}
+
+UndoJournal::UndoRecord UndoJournal::last() const {
+  const EntrySizes sizes = sizes_.back();
+  const std::string_view block = blocks_.back();
+  const std::string_view both = block.substr(block.size() - sizes.bytes());
+  UndoRecord undo{both.substr(0, sizes.key)};
+  if (sizes.patch_offset != kAbsent) {
+    undo.patch = RecordPatch{sizes.patch_offset, both.substr(sizes.key), sizes.patch_record_bytes};
+  } else if (sizes.record != kAbsent) {
+    undo.record = both.substr(sizes.key);
+  }
+  return undo;
 }
 
 void UndoJournal::remove_last() {

@@ -7,10 +7,11 @@
 //   - no step takes longer as the table grows: indexes grow by a bucket or a node at a time;
 //   - a snapshot is written in chunks while the table changes (copy-on-write): before an entry
 //     that the snapshot has not reached is changed, its old record is saved in a side table;
-//   - the digest is updated with each change and does not depend on the order of the changes.
+//   - the digest is updated with each change and does not depend on the order of the changes;
+//   - a part of a record can be changed at a cost that does not depend on the rest (patch()).
 //
 // Invariants:
-//   1. digest() is the sum over all entries of a hash of key and record; 0 for an empty table.
+//   1. digest() is the sum of one hash for each block of each record; 0 for an empty table.
 //   2. A snapshot holds the entries in ascending key order, so equal tables give equal snapshots.
 //   3. If a key changes before a snapshot in progress reaches it, the side table has the key's old
 //      state (its record, or "absent"). Keys above the snapshot's largest key with the same first
@@ -40,24 +41,29 @@
 
 namespace quorate::state {
 
+// A change of part of a record: the record is truncated or padded with zeros to `record_bytes`, and
+// then `bytes` are written at `offset`. They must end within the record.
+struct RecordPatch {
+  size_t offset;
+  std::string_view bytes;
+  size_t record_bytes;
+};
+
 // UndoJournal: an undo log. It holds the old records of a Table in the order of the changes.
 
 class UndoJournal {
  public:
   struct UndoRecord {
     std::string_view key;
-    std::optional<std::string_view> record;  // none: the key was absent
+    // At most one of these is set. If neither is, the key was absent.
+    std::optional<std::string_view> record = {};
+    std::optional<RecordPatch> patch = {};  // restores the old record
   };
 
   void add(std::string_view key, std::optional<std::string_view> record);
+  void add_patch(std::string_view key, const RecordPatch& patch);
   // The views are valid until the next change of the journal. REQUIRES: size() > 0.
-  [[nodiscard]] UndoRecord last() const {
-    const EntrySizes sizes = sizes_.back();
-    const std::string_view block = blocks_.back();
-    const std::string_view both = block.substr(block.size() - sizes.bytes());
-    return {both.substr(0, sizes.key),
-            sizes.record == kAbsent ? std::nullopt : std::optional(both.substr(sizes.key))};
-  }
+  [[nodiscard]] UndoRecord last() const;
   void remove_last();
   // Removes all changes. One small block stays allocated for reuse.
   void clear();
@@ -70,6 +76,8 @@ class UndoJournal {
   struct EntrySizes {
     uint32_t key;
     uint32_t record;
+    uint32_t patch_offset = kAbsent;
+    uint32_t patch_record_bytes = 0;
     [[nodiscard]] size_t bytes() const { return size_t{key} + (record == kAbsent ? 0 : record); }
   };
 
@@ -134,6 +142,10 @@ class Table {
   // Inserts or replaces a record. `record` must not point into the table.
   void put(const LookupHint& place, const RecordParts& record);
   void put(std::string_view key, std::string_view record) { put(locate(key), {record, {}}); }
+  // Changes part of a record in place, and keeps `place` valid. Only the first change that a
+  // snapshot in progress must not see copies the whole record. REQUIRES: place.found(), the bytes
+  // do not point into the table, and the record does not shrink while a journal is set.
+  void patch(LookupHint& place, const RecordPatch& change);
   // REQUIRES: place.found().
   void erase(const LookupHint& place);
   // Returns true if the key existed.
@@ -274,6 +286,7 @@ class Table {
   void keep_old(const LookupHint& place);
   void insert(const LookupHint& place, const RecordParts& record);
   void replace(const LookupHint& place, const RecordParts& record);
+  void move_entry(const LookupHint& place, Ref target);
   [[nodiscard]] Status restore_header();
   [[nodiscard]] Status restore_entries();
   [[nodiscard]] bool restore_one(Reader& reader, Status& failure);

@@ -255,6 +255,17 @@ def test_each_collection_type_can_be_read_in_pages_over_http(ours):
         assert http.get("/v1/kv/raw?keyspace=db7").json()["elements"] == [{"value_base64": "/w=="}]
 
 
+def test_a_watch_says_that_it_omits_the_value_if_part_of_a_large_string_changes(ours):
+    send(ours.nodes[2].resp, "SETRANGE journal 5000 x")
+    with quorate.Client(f"127.0.0.1:{ours.nodes[1].http}") as client:
+        changes = client.watch("journal")
+        assert next(changes).kind == "ready"
+        send(ours.nodes[2].resp, "APPEND journal y")
+        change = next(changes)
+        assert (change.kind, change.value, change.value_omitted) == ("put", None, True)
+        assert client.get_many(["journal"])[0].value == bytes(5000) + b"xy"
+
+
 def test_string_apis_report_the_type_and_size_of_a_collection_but_no_value(ours):
     with quorate.Client(f"127.0.0.1:{ours.nodes[1].http}") as client:
         changes = client.watch("jobs")

@@ -92,7 +92,7 @@ def post(node, path, body):
 
 # ---- verbs --------------------------------------------------------------------------------------
 
-# Each replica copies the value.
+# Each replica copies the value, or changes it in place.
 COPYING = {
     "APPEND": ("APPEND", "{t}big", ""),
     "COPY": ("COPY", "{t}big", "{t}copy", "REPLACE"),

@@ -43,6 +43,8 @@ def saved_by_metrics(cluster):
 
 
 def test_large_values_are_stored_compressed_and_read_back_unchanged(shared, http):
+    assert http.get("/v1/keyspaces/default").json()["compress_above"] is None
+    assert http.put("/v1/keyspaces/default", json={"compress_above": 1024}).status_code == 200
     documents = {f"doc/{number}": document(number) for number in range(20)}
     for key, value in documents.items():
         assert http.put(f"/v1/kv/{key}", content=value).status_code == 200

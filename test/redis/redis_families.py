@@ -115,6 +115,8 @@ WORDS = {
     "width": ["i1", "u1", "i5", "u5", "i8", "u8", "i32", "u63", "i63", "i64", "u64", "i0", "I8"],
     "place": [0, 1, 7, 60, "#0", "#1", "#3", "#-1", "#"],
     "operand": [0, 1, -1, 15, 16, -17, 127, 128, 255, 256, 2**62, -2**61, MOST],
+    "far": lambda chance: chance.choice([0, 4_000, 8_100, 20_000]) + chance.randrange(200),
+    "farbit": lambda chance: chance.choice([0, 32_700, 65_000, 160_000]) + chance.randrange(600),
     "sketch": ["p1", "p2", "p3"],
     "elements": lambda chance: [chance.random() for _ in range(chance.choice([1, 1, 5, 50, 600]))],
     "crowd": lambda _: CROWD,
@@ -199,6 +201,15 @@ STEPS = {
         "BITOP ( AND | OR | XOR | NOT ) key key ...", "BITFIELD_RO key [ GET width place ] ...",
         *["( BITFIELD | BITFIELD | BITFIELD_RO ) key ( GET width place | OVERFLOW ( WRAP | SAT | "
           "FAIL ) | ( SET | INCRBY ) width place operand ) ..."] * 2, "GET key", *MIXED[2:],
+    ],
+    "large_strings": [
+        "! SETRANGE key far ( value | run )", "APPEND key ( value | run )", "STRLEN key",
+        "! SETBIT key farbit bit", "GETBIT key farbit", "GETRANGE key far ( far | index )",
+        "! BITFIELD key ( GET width farbit | OVERFLOW ( SAT | FAIL ) | "
+        "( SET | INCRBY ) width farbit operand ) ...",
+        "! BITCOUNT key [ far far | farbit farbit BIT ]",
+        "! BITPOS key bit [ far | farbit farbit BIT ]", "PERSIST key", "! EXPIRE key seconds",
+        "BITOP ( AND | OR | XOR | NOT ) key key ...", "( RENAME | COPY ) key key", "GETDEL key",
     ],
     "hyperloglogs": [
         "! PFADD sketch [ elements ]", "! PFADD sketch member ...", "! PFCOUNT sketch ...",

@@ -11,7 +11,7 @@ from redis_random import real_redis
 
 MIB = 1 << 20
 ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
-VALUE = "v" * 900  # too short to be compressed
+VALUE = "v" * 900
 
 
 def connect(port):

@@ -154,7 +154,7 @@ def test_watch_detects_a_change_that_is_older_than_the_history(shared):
     other = Link(shared.nodes[1], "set {w}lock 1", "del {w}lock")
     for _ in range(40):
         assert other.ask("setrange {w}filler 300000 x") == 300_001
-    assert other.ask("del {w}filler") == 1
+        assert other.ask("del {w}filler") == 1
     assert [watcher.ask("multi"), watcher.ask("set {w}done 1")] == ["OK", "QUEUED"]
     assert watcher.ask("exec") is None
 

@@ -143,6 +143,8 @@ struct Change {
   std::string cursor;           // pass this to watch() as `after` to resume after this change
   std::string type = "string";  // for a put; see Entry
   uint64_t count = 0;
+  // True if part of a large string has changed. `value` is then empty; read the key to get it.
+  bool value_omitted = false;
 };
 
 }  // namespace quorate

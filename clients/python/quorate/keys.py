@@ -242,7 +242,7 @@ class Changes:
         return Change(event["type"], event["cursor"], key, take_bytes(event, "value"),
                       None if previous is None else Item(key or b"", previous),
                       event.get("revision", 0), event.get("key_type", "string"),
-                      event.get("count", 0))
+                      event.get("count", 0), event.get("value_omitted", False))
 
 
 def once_only() -> Dict[str, str]:

@@ -20,7 +20,7 @@ class Quota(TypedDict, total=False):
     """The changeable settings of a keyspace. None removes a setting."""
     keys_max: Optional[int]
     bytes_max: Optional[int]
-    compress_above: Optional[int]  # values of at least this size are compressed (1024)
+    compress_above: Optional[int]  # values of at least this size are compressed
 
 
 def keyspaces() -> Pages[Row]:

@@ -202,3 +202,4 @@ class Change:
     revision: int = 0
     type: str = "string"           # of a put, as in Item
     count: int = 0
+    value_omitted: bool = False    # part of a large string has changed, and `value` is None

@@ -166,6 +166,10 @@ void IndexWorkload::declare(Client& client, LockFrontend& via) {
     }
     next(client, step);
   };
+  if (needs_badges_) {
+    via.kv().send_control(kHome, kv::SetCompression{kSpace, 1, 1'024}, {.timeout = kTimeout},
+                          [](const auto&, const auto&) {});
+  }
   if (!needs_badges_ && !stopped_ && prng_.bernoulli(1, 3)) {
     via.kv().drop_index({.keyspace = kSpace, .index = kOwner}, {.timeout = kTimeout}, done);
   } else if (!needs_badges_ && prng_.bernoulli(1, 2)) {

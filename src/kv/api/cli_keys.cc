@@ -558,6 +558,9 @@ class WatchPrinter {
 
   static std::string describe(const std::string& type, const json::object& event) {
     std::string text = type + "\t" + get_bytes(event, "key");
+    if (event.contains("value_omitted")) {
+      return text + "\t(value omitted)\n";
+    }
     const std::string value = value_or_type({.value = get_bytes(event, "value"),
                                              .type = get_bytes(event, "key_type"),
                                              .count = get_number(event, "count")});

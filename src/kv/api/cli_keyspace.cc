@@ -161,7 +161,7 @@ constexpr FlagSpec kBytesMax = {"--bytes-max", "N",
                                 "maximum total size of keys and values, or 'none'"};
 constexpr FlagSpec kCompressAbove = {
     "--compress-above", "BYTES",
-    "compress values of at least this size, or 'none' (default: 1024)"};
+    "compress values of at least this size, or 'none' (default: none)"};
 constexpr FlagSpec kCreateFlags[] = {
     {"--partitions", "N", "number of Raft groups to spread the keys over (default: 1)"},
     kKeysMax,

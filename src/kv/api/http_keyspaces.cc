@@ -264,7 +264,7 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
       "Create a keyspace. With one partition, all keys are in one group, so revisions are totally "
       "ordered and a transaction can use any keys. More partitions give more throughput. A quota "
       "is divided among the groups of the keyspace. Values of at least compress_above bytes "
-      "(default: 1024) are compressed if that saves at least one eighth of their size. Set "
+      "(default: null) are compressed if that saves at least one eighth of their size. Set "
       "compress_above to null to turn compression off.",
       kCreate, BodyKind::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})", kExample,
       RouteAccess::kAdmin, R"({"bytes_max":1073741824,"compress_above":null})"},

@@ -30,7 +30,9 @@ void write_change(GroupId group, const kv::Change& change, std::string& out) {
   json.begin_object().field("type", name_of(change.kind));
   write_bytes("key", change.key, json);
   if (change.kind == kv::Change::Kind::kPut) {
-    if (change.type == redis::Type::kString) {
+    if (change.value_omitted) {
+      json.field("value_omitted", true);
+    } else if (change.type == redis::Type::kString) {
       write_bytes("value", change.value, json);
     } else {
       json.field("key_type", redis::name_of(change.type)).field("count", change.count);

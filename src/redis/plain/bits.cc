@@ -2,6 +2,7 @@
 // The commands on the bits of strings. Bit 0 is the highest bit of the first byte.
 #include <algorithm>
 #include <cstring>
+#include <functional>
 #include <vector>
 
 #include "redis/families.h"
@@ -14,12 +15,6 @@ namespace {
 // Bits past the end read as zeros.
 bool bit_at(std::string_view value, uint64_t offset) {
   return offset / 8 < value.size() && (value[offset / 8] & 0x80 >> offset % 8) != 0;
-}
-
-void put_bit(std::string& value, uint64_t offset, bool bit) {
-  if (bit != bit_at(value, offset)) {
-    value[offset / 8] ^= static_cast<char>(0x80 >> offset % 8);
-  }
 }
 
 // Parses a bit offset. BITFIELD also accepts "#N", which means N * `width`, where `width` is the
@@ -36,19 +31,20 @@ uint64_t bit_offset(std::string_view text, int64_t width = 0) {
 
 void getbit(Call& call) {
   const uint64_t offset = bit_offset(call[2]);
-  call.reply.integer(bit_at(call.find_string(call[1]).value, offset));
+  call.reply.integer(bit_at(call.peek_string(call[1]).value, offset));
 }
 
 void setbit(Call& call) {
   const uint64_t offset = bit_offset(call[2]);
   Call::require(call[3] == "0" || call[3] == "1", "ERR bit is not an integer or out of range");
   const bool bit = call[3] == "1";
-  const KeyEntry key = call.find_string(call[1]);
+  const KeyEntry key = call.peek_string(call[1]);
   call.reply.integer(bit_at(key.value, offset));
   if (offset / 8 >= key.value.size() || bit_at(key.value, offset) != bit) {
-    std::string value = grown(call, key.value, offset / 8 + 1);
-    put_bit(value, offset, bit);
-    call.put_string(call[1], value, key.expires);
+    const int old = offset / 8 < key.value.size() ? key.value[offset / 8] : 0;
+    const int mask = 0x80 >> offset % 8;
+    const auto byte = static_cast<char>(bit ? old | mask : old & ~mask);
+    (void)overwrite(call, key, offset / 8, {&byte, 1});
     call.notify(KeyspaceEventClass::kString, "setbit", call[1]);
   }
 }
@@ -66,35 +62,61 @@ IndexRange bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view
   return {span.begin * unit, span.end * unit};
 }
 
-// BITCOUNT and BITPOS are charged to the budget at the first word of each such block.
-constexpr uint64_t kBlockBits = 8192;
-
-// The bits that BITCOUNT or BITPOS processes in one step. These are 64 bits if the remaining range
-// begins at a byte boundary and is long enough, and otherwise a single bit. The order of the bits
-// in `bits` is unspecified.
-struct BitWord {
-  uint64_t bits;
-  uint64_t width;
-};
-BitWord word_at(Call& call, std::string_view value, IndexRange span) {
-  if (span.begin % 8 != 0 || span.end - span.begin < 64) {
-    return {bit_at(value, span.begin), 1};
-  }
-  if (span.begin % kBlockBits < 64) {
-    call.maybe_yield(8);
-  }
-  BitWord word{0, 64};
-  std::memcpy(&word.bits, &value[span.begin / 8], sizeof(word.bits));
+uint64_t word_at(const char* at) {
+  uint64_t word = 0;
+  std::memcpy(&word, at, sizeof(word));
   return word;
 }
 
-// Baseline x86-64 has no instruction for this, so std::popcount would call a library function for
-// each word. The steps add up the bits in groups of 2, 4, 8 and 64.
-int64_t ones_in(uint64_t bits) {
-  bits -= bits >> 1 & 0x5555'5555'5555'5555;
-  bits = (bits & 0x3333'3333'3333'3333) + (bits >> 2 & 0x3333'3333'3333'3333);
-  bits = (bits + (bits >> 4)) & 0x0f0f'0f0f'0f0f'0f0f;
-  return static_cast<int64_t>(bits * 0x0101'0101'0101'0101 >> 56);
+// Returns the first whole bytes of a range of bits, and charges for reading them. The result is
+// empty if the range does not begin with a whole byte.
+std::string_view first_block(Call& call, std::string_view value, IndexRange span) {
+  constexpr uint64_t kBlockBytesMax = 4 * 1024;
+  if (span.begin % 8 != 0) {
+    return {};
+  }
+  const uint64_t bytes = std::min((span.end - span.begin) / 8, kBlockBytesMax);
+  call.maybe_yield(bytes / 128);
+  return value.substr(span.begin / 8, bytes);
+}
+
+[[gnu::always_inline]] inline int64_t count_ones(std::string_view bytes) {
+  int64_t count = 0;
+  const size_t words = bytes.size() / 8;
+#pragma GCC unroll 4
+  for (size_t word = 0; word < words; ++word) {
+    count += __builtin_popcountll(word_at(bytes.data() + word * 8));
+  }
+  for (const char byte : bytes.substr(words * 8)) {
+    count += __builtin_popcount(static_cast<uint8_t>(byte));
+  }
+  return count;
+}
+
+#if defined(__x86_64__)
+// Baseline x86-64 lacks this instruction, and would call a library function for each word.
+[[gnu::target("popcnt")]] int64_t count_ones_with_popcnt(std::string_view bytes) {
+  return count_ones(bytes);
+}
+#endif
+
+int64_t ones_in(std::string_view bytes) {
+#if defined(__x86_64__)
+  if (__builtin_cpu_supports("popcnt") != 0) {
+    return count_ones_with_popcnt(bytes);
+  }
+#endif
+  return count_ones(bytes);
+}
+
+// Returns how many bytes at the beginning consist only of the bit `bit`.
+size_t leading_bytes_of(std::string_view bytes, bool bit) {
+  const uint64_t word = bit ? UINT64_MAX : 0;
+  size_t at = 0;
+  while (at + 8 <= bytes.size() && word_at(bytes.data() + at) == word) {
+    at += 8;
+  }
+  return std::min(bytes.find_first_not_of(static_cast<char>(word), at), bytes.size());
 }
 
 // BITCOUNT and BITPOS validate their range before they look up the key, as in Redis 7.4, so an
@@ -105,20 +127,16 @@ void bitcount(Call& call) {
   const int64_t first = has_range ? call.integer(2) : 0;
   const int64_t last = has_range ? call.integer(3) : -1;
   const uint64_t unit = unit_at(call, 4);
-  const KeyEntry key = call.find_string(call[1]);
+  const KeyEntry key = call.peek_string(call[1]);
   IndexRange span =
       first < 0 && first > last ? IndexRange() : bit_span(first, last, unit, key.value);
   int64_t count = 0;
-  for (BitWord word; span.begin < span.end; span.begin += word.width) {
-    word = word_at(call, key.value, span);
-    count += ones_in(word.bits);
-    if (word.width == 64) {
-      // The other whole words that begin in this block need no checks, and are already charged.
-      const uint64_t end = std::min(span.end - 63, (span.begin / kBlockBits + 1) * kBlockBits);
-      for (const char* const bytes = key.value.data(); span.begin + 64 < end; span.begin += 64) {
-        std::memcpy(&word.bits, bytes + span.begin / 8 + 8, sizeof(word.bits));
-        count += ones_in(word.bits);
-      }
+  while (span.begin < span.end) {
+    if (const std::string_view block = first_block(call, key.value, span); !block.empty()) {
+      count += ones_in(block);
+      span.begin += block.size() * 8;
+    } else {
+      count += bit_at(key.value, span.begin++);
     }
   }
   call.reply.integer(count);
@@ -132,7 +150,7 @@ void bitpos(Call& call) {
   const int64_t first = call.size() > 3 ? call.integer(3) : 0;
   const uint64_t unit = unit_at(call, 5);
   const int64_t last = has_last ? call.integer(4) : -1;
-  const KeyEntry key = call.find_string(call[1]);
+  const KeyEntry key = call.peek_string(call[1]);
   if (!key.found) {
     return call.reply.integer(-wanted);
   }
@@ -141,10 +159,22 @@ void bitpos(Call& call) {
   // a 0 bit then succeeds just past the end at the latest.
   const bool finds_end = wanted == 0 && !has_last && span.begin < span.end;
   while (span.begin < span.end && bit_at(key.value, span.begin) != (wanted == 1)) {
-    const BitWord word = word_at(call, key.value, span);
-    span.begin += word.bits == (wanted == 1 ? 0 : UINT64_MAX) ? word.width : 1;
+    const size_t skipped = leading_bytes_of(first_block(call, key.value, span), wanted == 0);
+    span.begin += std::max<uint64_t>(skipped * 8, 1);
   }
   call.reply.integer(span.begin < span.end || finds_end ? static_cast<int64_t>(span.begin) : -1);
+}
+
+// Sets each byte of `target` to the result of `operation` on it and the same byte of `source`.
+void combine_bytes(char* target, std::string_view source, auto operation) {
+  size_t at = 0;
+  for (; at + 8 <= source.size(); at += 8) {
+    const uint64_t word = operation(word_at(target + at), word_at(source.data() + at));
+    std::memcpy(target + at, &word, sizeof(word));
+  }
+  for (; at < source.size(); ++at) {
+    target[at] = static_cast<char>(operation(target[at], source[at]));
+  }
 }
 
 void bitop(Call& call) {
@@ -165,18 +195,15 @@ void bitop(Call& call) {
     const bool shrinks = is_and && at > 3;
     result.resize(shrinks ? std::min(result.size(), value.size()) : longest,
                   is_and || is_not ? '\xff' : '\0');
-    const size_t size = std::min(result.size(), value.size());
-    std::transform(value.begin(), value.begin() + size, result.begin(), result.begin(),
-                   [=](char a, char b) {
-                     if (is_and) {
-                       return a & b;
-                     }
-                     if (is_or) {
-                       return a | b;
-                     }
-                     return a ^ b;
-                   });
-    call.maybe_yield(size / 32);
+    const std::string_view source = value.substr(0, result.size());
+    if (is_and) {
+      combine_bytes(result.data(), source, std::bit_and());
+    } else if (is_or) {
+      combine_bytes(result.data(), source, std::bit_or());
+    } else {
+      combine_bytes(result.data(), source, std::bit_xor());
+    }
+    call.maybe_yield(source.size() / 32);
   }
   result.resize(longest);
   if (result.empty()) {
@@ -201,6 +228,10 @@ struct BitfieldOperation {
   [[nodiscard]] int64_t wrapped(Wide number) const {
     return static_cast<int64_t>(min() + ((number - min()) & (max() - min())));
   }
+  [[nodiscard]] uint64_t end_bit() const { return offset + static_cast<uint64_t>(width); }
+  [[nodiscard]] uint64_t end_byte() const { return (end_bit() + 7) / 8; }
+  // The number of bits that follow the field in its last byte.
+  [[nodiscard]] uint64_t shift() const { return end_byte() * 8 - end_bit(); }
 
   Verb verb = Verb::kGet;
   Overflow overflow = Overflow::kWrap;
@@ -255,16 +286,18 @@ std::vector<BitfieldOperation> field_steps(Call& call) {
   return steps;
 }
 
-int64_t read_field(std::string_view value, const BitfieldOperation& step) {
-  Wide bits = 0;
-  for (int64_t at = 0; at < step.width; ++at) {
-    bits = bits << 1 | bit_at(value, step.offset + static_cast<uint64_t>(at));
+// Returns the bytes that contain the field, as a big-endian number.
+Wide read_field_bytes(const StringEditor& value, const BitfieldOperation& step) {
+  Wide bytes = 0;
+  for (uint64_t at = step.offset / 8; at < step.end_byte(); ++at) {
+    bytes = bytes << 8 | value.get(at);
   }
-  return step.wrapped(bits);
+  return bytes;
 }
 
 // Returns the new number, or nullopt on overflow with OVERFLOW FAIL.
-std::optional<int64_t> write_field(std::string& value, const BitfieldOperation& step, int64_t old) {
+std::optional<int64_t> write_field(StringEditor& value, const BitfieldOperation& step,
+                                   int64_t old) {
   Wide wanted = step.operand;
   if (step.verb == BitfieldOperation::Verb::kAdd) {
     wanted += old;
@@ -277,8 +310,10 @@ std::optional<int64_t> write_field(std::string& value, const BitfieldOperation& 
   }
   const int64_t number =
       step.wrapped(step.overflow == BitfieldOperation::Overflow::kWrap ? wanted : nearest);
-  for (int64_t at = 0; at < step.width; ++at) {
-    put_bit(value, step.offset + static_cast<uint64_t>(at), number >> (step.width - 1 - at) & 1);
+  const Wide flipped = (number ^ old) & (step.max() - step.min());
+  Wide bytes = read_field_bytes(value, step) ^ (flipped << step.shift());
+  for (uint64_t at = step.end_byte(); at > step.offset / 8; bytes >>= 8) {
+    value.set(--at, static_cast<uint8_t>(bytes));
   }
   return number;
 }
@@ -287,23 +322,22 @@ void bitfield(Call& call) {
   const std::vector<BitfieldOperation> steps = field_steps(call);
   uint64_t written_bytes = 0;
   for (const BitfieldOperation& step : steps) {
-    const uint64_t end = (step.offset + static_cast<uint64_t>(step.width) + 7) / 8;
-    written_bytes = std::max(written_bytes, step.verb == BitfieldOperation::Verb::kGet ? 0 : end);
+    if (step.verb != BitfieldOperation::Verb::kGet) {
+      written_bytes = std::max(written_bytes, step.end_byte());
+    }
   }
   Call::require(written_bytes == 0 || call.command.may_change(),
                 "ERR BITFIELD_RO only supports the GET subcommand");
   call.count_lookups(written_bytes == 0 ? 1 : 0);
-  const KeyEntry key = call.find_string(call[1]);
+  const KeyEntry key = call.peek_string(call[1]);
   const bool grows = written_bytes > key.value.size();
-  std::string value;
-  if (written_bytes > 0) {
-    value = grown(call, key.value, written_bytes);
-  }
+  Call::require_string_size(written_bytes);
+  StringEditor value(key.value);
   bool has_changed = false;
   call.reply.array(steps.size());
   for (const BitfieldOperation& step : steps) {
-    call.maybe_yield(2);
-    const int64_t old = read_field(written_bytes > 0 ? value : key.value, step);
+    call.maybe_yield(written_bytes > 0 ? 16 : 2);
+    const int64_t old = step.wrapped(read_field_bytes(value, step) >> step.shift());
     if (step.verb == BitfieldOperation::Verb::kGet) {
       call.reply.integer(old);
     } else if (const std::optional<int64_t> number = write_field(value, step, old)) {
@@ -314,7 +348,7 @@ void bitfield(Call& call) {
     }
   }
   if (has_changed || grows) {
-    call.put_string(call[1], value, key.expires);
+    value.save(call, std::max(written_bytes, key.bytes));
   }
   if (has_changed) {
     call.notify(KeyspaceEventClass::kString, "setbit", call[1]);
@@ -332,7 +366,7 @@ constexpr Command kBitCommands[] = {
      "Returns the position of the first set or clear bit in a string.", bitpos},
     {"bitop", -4, kStore, KeyPositions{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0", kLevel1,
      "Stores the bitwise AND, OR, XOR or NOT of strings in a key.", bitop},
-    {"bitfield", -2, kStore, kOneKey, "bitmap", "3.2.0", kLevel1,
+    {"bitfield", -2, kStore, kOneKey.with(nothing_copied), "bitmap", "3.2.0", kLevel1,
      "Reads, sets or increments integer bit fields in a string.", bitfield},
     {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0", kLevel1,
      "Reads integer bit fields from a string.", bitfield},

@@ -9,11 +9,13 @@
 //            1vvvvvnn                        n + 1 registers with the value v + 1
 //
 // In Redis, PFCOUNT updates the cached count. Our PFCOUNT is read-only, so the cached count is
-// never used, and is always marked as stale.
+// never used, and is always marked as stale. Each replica has a CardinalityCache instead.
 #include <algorithm>
 #include <array>
 #include <bit>
 #include <cstring>
+#include <numeric>
+#include <optional>
 #include <utility>
 
 #include "base/codec.h"
@@ -33,6 +35,11 @@ constexpr size_t kSparseBytesMax = 3'000;
 constexpr uint8_t kSparseRankMax = 32;
 // How much one pass over all registers counts towards a command's work limit (WorkBudget).
 constexpr uint64_t kStepsPerSketch = 512;
+// PFADD searches a sparse value once for each element. With more elements than this, decoding all
+// registers is faster.
+constexpr size_t kSparseSearchesMax = 8;
+constexpr uint8_t kStaleCount = 0x80;  // a flag in the last byte of the header
+constexpr char kCorruptedSketch[] = "INVALIDOBJ Corrupted HLL object detected";
 
 // MurmurHash64A with Redis's seed.
 uint64_t murmur(std::string_view bytes) {
@@ -63,29 +70,117 @@ HllRegister register_of(Call& call, std::string_view element) {
   return {hash % kRegisters, static_cast<uint8_t>(std::min<int>(zeros + 1, kRankMax))};
 }
 
-// Three bytes of the dense form hold four registers.
-constexpr size_t offset_of(size_t index) { return kHeaderBytes + index / 4 * 3; }
-
-uint8_t dense_rank(std::string_view value, size_t index) {
-  uint32_t four = 0;
-  std::memcpy(&four, &value[offset_of(index)], 3);
-  return four >> index % 4 * 6 & 63;
-}
+// ---- the dense form -----------------------------------------------------------------------------
 
 // Raises a register of the dense value to `wanted.rank`. Returns true if the value has changed.
-bool raise_dense(std::string& value, HllRegister wanted) {
-  const uint8_t old = dense_rank(value, wanted.index);
-  if (wanted.rank > old) {
-    uint32_t four = 0;
-    std::memcpy(&four, &value[offset_of(wanted.index)], 3);
-    four += (wanted.rank - old) << wanted.index % 4 * 6;
-    std::memcpy(&value[offset_of(wanted.index)], &four, 3);
+bool raise_dense(StringEditor& value, HllRegister wanted) {
+  const size_t offset = kHeaderBytes + wanted.index * 6 / 8;
+  const size_t shift = wanted.index * 6 % 8;
+  int bytes = value.get(offset) | value.get(offset + 1) << 8;
+  const int old = bytes >> shift & 63;
+  if (wanted.rank <= old) {
+    return false;
   }
-  return wanted.rank > old;
+  bytes += (wanted.rank - old) << shift;
+  value.set(offset, static_cast<uint8_t>(bytes));
+  if (shift + 6 > 8) {
+    value.set(offset + 1, static_cast<uint8_t>(bytes >> 8));
+  }
+  return true;
 }
 
+// These convert eight registers between the lowest 48 bits of a word and one byte each. The steps
+// move groups of four, two and one registers.
+uint64_t spread_registers(uint64_t bits) {
+  bits = (bits & 0xff'ffff) | (bits << 8 & 0x00ff'ffff'0000'0000);
+  bits = (bits & 0x0000'0fff'0000'0fff) | (bits << 4 & 0x0fff'0000'0fff'0000);
+  return (bits & 0x003f'003f'003f'003f) | (bits << 2 & 0x3f00'3f00'3f00'3f00);
+}
+
+uint64_t pack_registers(uint64_t bits) {
+  bits = (bits & 0x003f'003f'003f'003f) | (bits & 0x3f00'3f00'3f00'3f00) >> 2;
+  bits = (bits & 0x0000'0fff'0000'0fff) | (bits & 0x0fff'0000'0fff'0000) >> 4;
+  return (bits & 0xff'ffff) | (bits & 0x00ff'ffff'0000'0000) >> 8;
+}
+
+// ---- the sparse form ----------------------------------------------------------------------------
+
+// Adjacent registers with the same value.
+struct SparseRun {
+  uint8_t rank = 0;
+  size_t length = 0;
+};
+
+// Decodes the run at the offset `at`, and moves `at` past it.
+[[gnu::always_inline]] inline SparseRun read_run(std::string_view value, size_t& at) {
+  const auto next_byte = [&]() -> size_t {
+    Call::require(at < value.size(), kCorruptedSketch);
+    return static_cast<uint8_t>(value[at++]);
+  };
+  const size_t code = next_byte();
+  if (code >= 0x80) {
+    return {static_cast<uint8_t>((code >> 2 & 31) + 1), (code & 3) + 1};
+  }
+  if (code >= 0x40) {
+    return {0, ((code & 63) << 8 | next_byte()) + 1};
+  }
+  return {0, code + 1};
+}
+
+// REQUIRES: the rank is at most kSparseRankMax.
+void append_run(SparseRun run, std::string& value) {
+  while (run.length > 0) {
+    const size_t more = std::min<size_t>(run.length, run.rank == 0 ? kRegisters : 4) - 1;
+    if (more >= 64) {
+      value.push_back(static_cast<char>(0x40 | more >> 8));
+    }
+    value.push_back(static_cast<char>(run.rank == 0 ? more : 0x80 | (run.rank - 1u) << 2 | more));
+    run.length -= more + 1;
+  }
+}
+
+// Like raise_dense(). It splits the register's run, and joins the register with neighbouring runs
+// of the same rank. REQUIRES: the rank is at most kSparseRankMax.
+bool raise_sparse(std::string& value, HllRegister wanted) {
+  size_t begin = kHeaderBytes;
+  size_t end = begin;
+  size_t before = wanted.index;
+  SparseRun previous;
+  SparseRun run = read_run(value, end);
+  while (before >= run.length) {
+    before -= run.length;
+    begin = end;
+    previous = std::exchange(run, read_run(value, end));
+  }
+  if (wanted.rank <= run.rank) {
+    return false;
+  }
+  const size_t after = run.length - before - 1;
+  SparseRun raised{wanted.rank, 1};
+  if (before == 0 && previous.rank == wanted.rank) {
+    raised.length += previous.length;
+    --begin;
+  }
+  if (size_t next_end = end; after == 0 && end < value.size()) {
+    if (const SparseRun next = read_run(value, next_end); next.rank == wanted.rank) {
+      raised.length += next.length;
+      end = next_end;
+    }
+  }
+  std::string runs;
+  append_run({run.rank, before}, runs);
+  append_run(raised, runs);
+  append_run({run.rank, after}, runs);
+  value.replace(begin, end - begin, runs);
+  return true;
+}
+
+std::string sparse_header() { return std::string("HYLL\1").append(kHeaderBytes - 5, '\0'); }
+
+// ---- commands -----------------------------------------------------------------------------------
+
 KeyEntry find_sketch(Call& call, std::string_view name) {
-  const KeyEntry key = call.find_string(name);
+  const KeyEntry key = call.peek_string(name);
   const std::string_view value = key.value;
   Call::require(!key.found || (value.size() >= kHeaderBytes && value.starts_with("HYLL") &&
                                (value[4] == 1 || (value[4] == 0 && value.size() == kDenseBytes))),
@@ -96,7 +191,7 @@ KeyEntry find_sketch(Call& call, std::string_view name) {
 bool is_dense(const KeyEntry& key) { return key.found && key.value[4] == 0; }
 
 void put_sketch(Call& call, std::string value, Stamp expires) {
-  value[kHeaderBytes - 1] |= '\x80';
+  value[kHeaderBytes - 1] |= static_cast<char>(kStaleCount);
   call.put_string(call[1], value, expires);
   call.notify(KeyspaceEventClass::kString, "pfadd", call[1]);
 }
@@ -108,9 +203,9 @@ class HyperLogLog {
     call.maybe_yield(kStepsPerSketch);
     if (is_dense(key)) {
       is_dense_ = true;
-      merge_dense(key.value.substr(kHeaderBytes));
+      merge_dense(key.value);
     } else if (key.found) {
-      merge_sparse(Reader(key.value.substr(kHeaderBytes)));
+      merge_sparse(key.value);
     }
   }
 
@@ -123,109 +218,144 @@ class HyperLogLog {
   [[nodiscard]] int64_t count(Call& call) const {
     call.maybe_yield(kStepsPerSketch);
     std::array<uint32_t, 64> histogram{};
-    for (const uint8_t rank : ranks_) {
-      ++histogram[rank];
+    for (size_t index = 0; index < kRegisters; index += 8) {
+      for (uint64_t eight = eight_at(index); eight != 0; eight >>= 8) {
+        ++histogram[eight & 63];
+      }
     }
+    // The loop has skipped most zeros.
+    histogram[0] = kRegisters - std::accumulate(histogram.begin() + 1, histogram.end(), 0u);
     return estimate_count(std::span(histogram).first(kRankMax + 1), kRegisters);
   }
 
   [[nodiscard]] std::string value(Call& call) const {
     call.maybe_yield(kStepsPerSketch);
-    std::string bytes = "HYLL\1";
-    bytes.resize(kHeaderBytes);
+    std::string bytes = sparse_header();
     if (is_dense_ || !append_sparse(bytes)) {
       bytes.assign("HYLL").resize(kDenseBytes);
-      for (size_t index = 0; index < kRegisters; index += 4) {
-        const uint32_t four = ranks_[index] | ranks_[index + 1] << 6 | ranks_[index + 2] << 12 |
-                              ranks_[index + 3] << 18;
-        std::memcpy(&bytes[offset_of(index)], &four, 3);
+      for (size_t index = 0; index < kRegisters; index += 8) {
+        const uint64_t eight = pack_registers(eight_at(index));
+        std::memcpy(&bytes[kHeaderBytes + index / 8 * 6], &eight, 6);
       }
     }
     return bytes;
   }
 
  private:
-  void merge_dense(std::string_view registers) {
-    uint8_t* rank = ranks_.data();
-    for (size_t at = 0; at < registers.size(); at += 3, rank += 4) {
-      const auto byte = [&](size_t offset) { return static_cast<uint8_t>(registers[at + offset]); };
-      const uint32_t four = byte(0) | byte(1) << 8 | byte(2) << 16;
-      rank[0] = std::max<uint8_t>(rank[0], four & 63);
-      rank[1] = std::max<uint8_t>(rank[1], four >> 6 & 63);
-      rank[2] = std::max<uint8_t>(rank[2], four >> 12 & 63);
-      rank[3] = std::max<uint8_t>(rank[3], four >> 18 & 63);
+  [[nodiscard]] uint64_t eight_at(size_t index) const {
+    uint64_t eight = 0;
+    std::memcpy(&eight, &ranks_[index], sizeof(eight));
+    return eight;
+  }
+
+  void merge_dense(std::string_view value) {
+    std::array<uint8_t, kRegisters> other;
+    for (size_t index = 0; index < kRegisters; index += 8) {
+      // The word begins two bytes early, so that the last one ends within the value.
+      uint64_t eight = 0;
+      std::memcpy(&eight, &value[kHeaderBytes + index / 8 * 6 - 2], sizeof(eight));
+      eight = spread_registers(eight >> 16);
+      std::memcpy(&other[index], &eight, sizeof(eight));
+    }
+    for (size_t index = 0; index < kRegisters; ++index) {
+      ranks_[index] = std::max(ranks_[index], other[index]);
     }
   }
 
-  void merge_sparse(Reader reader) {
-    constexpr char kCorrupted[] = "INVALIDOBJ Corrupted HLL object detected";
-    size_t at = 0;
-    while (reader.left() > 0) {
-      const uint8_t code = reader.u8();
-      size_t length = 1;
-      if (code >= 0x80) {
-        length += code & 3;
-      } else if (code >= 0x40) {
-        length += (code & 63) << 8 | reader.u8();
-      } else {
-        length += code;
+  void merge_sparse(std::string_view value) {
+    size_t index = 0;
+    for (size_t at = kHeaderBytes; at < value.size();) {
+      const SparseRun run = read_run(value, at);
+      Call::require(index + run.length <= kRegisters, kCorruptedSketch);
+      for (size_t each = 0; run.rank > 0 && each < run.length; ++each) {
+        raise({index + each, run.rank});
       }
-      Call::require(reader.ok() && at + length <= kRegisters, kCorrupted);
-      for (size_t each = 0; code >= 0x80 && each < length; ++each) {
-        raise({at + each, static_cast<uint8_t>((code >> 2 & 31) + 1)});
-      }
-      at += length;
+      index += run.length;
     }
-    Call::require(at == kRegisters, kCorrupted);
+    Call::require(index == kRegisters, kCorruptedSketch);
   }
 
   // Appends the registers to `value` in the sparse encoding. Returns false if they do not fit that
   // encoding, so that the dense encoding must be used.
   bool append_sparse(std::string& value) const {
-    Writer writer(value);
-    for (auto at = ranks_.begin(); at != ranks_.end();) {
+    for (auto at = ranks_.begin(); at != ranks_.end() && value.size() <= kSparseBytesMax;) {
       const uint8_t rank = *at;
-      const auto last = rank == 0 || ranks_.end() - at < 4 ? ranks_.end() : at + 4;
-      const auto end = std::find_if(at, last, [rank](uint8_t other) { return other != rank; });
-      const auto more = static_cast<uint32_t>(end - at - 1);
-      if (more >= 64) {
-        writer.u8(static_cast<uint8_t>(0x40 | more >> 8));
-      }
-      writer.u8(static_cast<uint8_t>(rank == 0 ? more : 0x80 | (rank - 1u) << 2 | more));
-      if (rank > kSparseRankMax || value.size() > kSparseBytesMax) {
+      if (rank > kSparseRankMax) {
         return false;
       }
+      const auto end =
+          std::find_if(at, ranks_.end(), [rank](uint8_t other) { return other != rank; });
+      append_run({rank, static_cast<size_t>(end - at)}, value);
       at = end;
     }
-    return true;
+    return value.size() <= kSparseBytesMax;
   }
 
   std::array<uint8_t, kRegisters> ranks_{};
   bool is_dense_ = false;
 };
 
-// A dense value is updated directly, which is much faster than decoding all registers into a
-// HyperLogLog. Only a sparse or missing value is decoded.
-void pfadd(Call& call) {
-  const KeyEntry key = find_sketch(call, call[1]);
-  std::string dense(is_dense(key) ? key.value : "");
+// These three functions add the elements of a PFADD, and return true if the key has changed.
+bool add_to_dense(Call& call, const KeyEntry& key) {
+  StringEditor value(key.value);
+  bool has_changed = false;
+  for (const std::string_view element : call.arguments.subspan(2)) {
+    has_changed |= raise_dense(value, register_of(call, element));
+  }
+  if (!has_changed) {
+    return false;
+  }
+  if (const uint8_t flags = value.get(kHeaderBytes - 1); (flags & kStaleCount) == 0) {
+    value.set(kHeaderBytes - 1, flags | kStaleCount);
+  }
+  value.save(call, kDenseBytes);
+  call.notify(KeyspaceEventClass::kString, "pfadd", call[1]);
+  return true;
+}
+
+bool add_to_decoded(Call& call, const KeyEntry& key) {
   HyperLogLog sketch;
-  if (dense.empty()) {
-    sketch.merge(call, key);
+  sketch.merge(call, key);
+  bool has_changed = !key.found;
+  for (const std::string_view element : call.arguments.subspan(2)) {
+    has_changed |= sketch.raise(register_of(call, element));
+  }
+  if (has_changed) {
+    put_sketch(call, sketch.value(call), key.expires);
+  }
+  return has_changed;
+}
+
+bool add_to_sparse(Call& call, const KeyEntry& key) {
+  if (call.size() - 2 > kSparseSearchesMax || key.value.size() > kSparseBytesMax) {
+    return add_to_decoded(call, key);
+  }
+  std::string value(key.value);
+  if (!key.found) {
+    value = sparse_header();
+    append_run({0, kRegisters}, value);
   }
   bool has_changed = !key.found;
   for (const std::string_view element : call.arguments.subspan(2)) {
+    call.maybe_yield(value.size() / 16);
     const HllRegister wanted = register_of(call, element);
-    if (dense.empty()) {
-      has_changed |= sketch.raise(wanted);
-    } else {
-      has_changed |= raise_dense(dense, wanted);
+    if (wanted.rank > kSparseRankMax) {
+      return add_to_decoded(call, key);
     }
+    has_changed |= raise_sparse(value, wanted);
+  }
+  if (value.size() > kSparseBytesMax) {
+    return add_to_decoded(call, key);
   }
   if (has_changed) {
-    put_sketch(call, dense.empty() ? sketch.value(call) : std::move(dense), key.expires);
+    put_sketch(call, std::move(value), key.expires);
   }
-  call.reply.integer(has_changed);
+  return has_changed;
+}
+
+void pfadd(Call& call) {
+  const KeyEntry key = find_sketch(call, call[1]);
+  call.reply.integer(is_dense(key) ? add_to_dense(call, key) : add_to_sparse(call, key));
 }
 
 HyperLogLog merge_all(Call& call) {
@@ -237,7 +367,22 @@ HyperLogLog merge_all(Call& call) {
   return sketch;
 }
 
-void pfcount(Call& call) { call.reply.integer(merge_all(call).count(call)); }
+void pfcount(Call& call) {
+  // Only a read uses the cache, because a hit costs fewer steps, and the caches of replicas differ.
+  if (call.size() > 2 || call.session.store != nullptr) {
+    return call.reply.integer(merge_all(call).count(call));
+  }
+  const KeyEntry key = find_sketch(call, call[1]);
+  CardinalityCache& cache = call.session.view.cardinalities();
+  std::optional<int64_t> count = cache.find(key.modified);
+  if (!count.has_value()) {
+    HyperLogLog sketch;
+    sketch.merge(call, key);
+    count = sketch.count(call);
+    cache.add(key.modified, *count);
+  }
+  call.reply.integer(*count);
+}
 
 void pfmerge(Call& call) {
   std::string value = merge_all(call).value(call);
@@ -246,8 +391,8 @@ void pfmerge(Call& call) {
 }
 
 constexpr Command kHyperLogLogCommands[] = {
-    {"pfadd", -2, kStoreFast | kBlind, kOneKey, "hyperloglog", "2.8.9", kLevel1,
-     "Adds elements to a HyperLogLog.", pfadd},
+    {"pfadd", -2, kStoreFast | kBlind, kOneKey.with(nothing_copied), "hyperloglog", "2.8.9",
+     kLevel1, "Adds elements to a HyperLogLog.", pfadd},
     {"pfcount", -2, kReadOnly, kEachKey, "hyperloglog", "2.8.9", kLevel1,
      "Estimates the number of distinct elements in the union of HyperLogLogs.", pfcount},
     {"pfmerge", -2, kStore, KeyPositions{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9",

@@ -163,7 +163,7 @@ std::string_view encoding_of(Call& call, std::string_view name, const KeyEntry& 
 
 void object_encoding(Call& call) {
   call.count_lookups(1);
-  const KeyEntry key = call.find(call.address(call[2]), true);
+  const KeyEntry key = call.peek(call.address(call[2]), true);
   if (key.found) {
     call.reply.bulk(encoding_of(call, call[2], key));
   } else {
@@ -215,12 +215,12 @@ void memory_usage(Call& call) {
     Call::require(call.is(at, "samples") && call.integer(at + 1) >= 0, kSyntaxError);
   }
   call.count_lookups(0);
-  const KeyEntry key = call.find(call.address(call[2]), true);
+  const KeyEntry key = call.find(call[2]);
   if (!key.found) {
     return call.reply.null();
   }
   const uint64_t bytes =
-      key.type == Type::kString ? key.value.size() : Collection(call, call[2], key.type).bytes();
+      key.type == Type::kString ? key.bytes : Collection(call, call[2], key.type).bytes();
   call.reply.integer(static_cast<int64_t>(kKeyOverheadBytes + call[2].size() + bytes));
 }
 
@@ -368,13 +368,13 @@ constexpr Command kKeyCommands[] = {
      "Returns how many of the given keys exist, like EXISTS.", exists},
     {"type", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel1, "Returns the type of a key.",
      tell_type},
-    {"expire", -3, kQuickBlind, kOneKey, "generic", "1.0.0", kLevel1,
+    {"expire", -3, kQuickBlind, kOneKey.with(nothing_copied), "generic", "1.0.0", kLevel1,
      "Sets the TTL of a key in seconds.", expire<ExpiryFormat::kEx>},
-    {"pexpire", -3, kQuickBlind, kOneKey, "generic", "2.6.0", kLevel1,
+    {"pexpire", -3, kQuickBlind, kOneKey.with(nothing_copied), "generic", "2.6.0", kLevel1,
      "Sets the TTL of a key in milliseconds.", expire<ExpiryFormat::kPx>},
-    {"expireat", -3, kQuickBlind, kOneKey, "generic", "1.2.0", kLevel1,
+    {"expireat", -3, kQuickBlind, kOneKey.with(nothing_copied), "generic", "1.2.0", kLevel1,
      "Sets the expiry time of a key, as a Unix time in seconds.", expire<ExpiryFormat::kExAt>},
-    {"pexpireat", -3, kQuickBlind, kOneKey, "generic", "2.6.0", kLevel1,
+    {"pexpireat", -3, kQuickBlind, kOneKey.with(nothing_copied), "generic", "2.6.0", kLevel1,
      "Sets the expiry time of a key, as a Unix time in milliseconds.", expire<ExpiryFormat::kPxAt>},
     {"ttl", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel1,
      "Returns the seconds until a key expires.", ttl<ExpiryFormat::kEx>},
@@ -384,8 +384,8 @@ constexpr Command kKeyCommands[] = {
      "Returns the Unix time of a key's expiry in seconds.", ttl<ExpiryFormat::kExAt>},
     {"pexpiretime", 2, kReadFast, kOneKey, "generic", "7.0.0", kLevel1,
      "Returns the Unix time of a key's expiry in milliseconds.", ttl<ExpiryFormat::kPxAt>},
-    {"persist", 2, kQuickBlind, kOneKey, "generic", "2.2.0", kLevel1, "Removes a key's expiry.",
-     persist},
+    {"persist", 2, kQuickBlind, kOneKey.with(nothing_copied), "generic", "2.2.0", kLevel1,
+     "Removes a key's expiry.", persist},
     {"rename", 3, kWrite, kRenamed.using_reserve(), "generic", "1.0.0", kLevel1, "Renames a key.",
      rename_key<true>},
     {"renamenx", 3, kWrite | kFast, kRenamed.using_reserve(), "generic", "1.0.0", kLevel1,

@@ -307,7 +307,8 @@ constexpr Command kVersionedCommands[] = {
      "Returns several keys with their versions and revisions.", kv_mget},
     {"kv.mdel", -2, kWrite | kBlind, kEachKey.with(nothing_copied), "kv", "0.1.0", kLevel1,
      "Deletes several keys.", kv_mdel},
-    {"kv.mtouch", -3, kWrite | kBlind, KeyPositions{2, -1, 1}, "kv", "0.1.0", kLevel1,
+    {"kv.mtouch", -3, kWrite | kBlind, KeyPositions{2, -1, 1}.with(nothing_copied), "kv", "0.1.0",
+     kLevel1,
      "Sets or removes the TTL of several keys: KV.MTOUCH milliseconds|PERSIST key [key ...].",
      kv_mtouch},
     {"_kv.put", -3, kInternal | kStore, kKeyOfPut, "kv", "", kLevel1, "", kv_put},
@@ -316,10 +317,12 @@ constexpr Command kVersionedCommands[] = {
     {"_kv.del", -2, kInternal | kWrite, kKeyOfDel, "kv", "", kLevel1, "", kv_del},
     {"_kv.incr", -3, kInternal | kStore, kOneKey.with(nothing_copied), "kv", "", kLevel1, "",
      kv_incr},
-    {"_kv.append", 3, kInternal | kStore, kOneKey, "kv", "", kLevel1, "", kv_append},
+    {"_kv.append", 3, kInternal | kStore, kOneKey.with(nothing_copied), "kv", "", kLevel1, "",
+     kv_append},
     {"_kv.setrange", 4, kInternal | kStore, kOneKey.with(copied_up_to_byte), "kv", "", kLevel1, "",
      kv_setrange},
-    {"_kv.touch", -3, kInternal | kWrite, kOneKey, "kv", "", kLevel1, "", kv_touch},
+    {"_kv.touch", -3, kInternal | kWrite, kOneKey.with(nothing_copied), "kv", "", kLevel1, "",
+     kv_touch},
 };
 
 }  // namespace

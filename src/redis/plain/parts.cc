@@ -2,6 +2,7 @@
 #include "redis/plain/parts.h"
 
 #include <algorithm>
+#include <vector>
 
 #include "base/limits.h"
 #include "redis/number/score.h"
@@ -95,20 +96,40 @@ void tell_value(ReplyWriter& reply, Value value) {
   }
 }
 
-std::string grown(Call& call, std::string_view value, uint64_t size) {
-  Call::require_string_size(size);
-  std::string copy;
-  copy.reserve(std::max<size_t>(size, value.size()));
-  copy.append(value).resize(std::max<size_t>(size, value.size()));
-  call.maybe_yield_for(copy.size());
-  return copy;
+uint64_t overwrite(Call& call, const KeyEntry& key, uint64_t offset, std::string_view part) {
+  const StringPatch patch{offset, part};
+  call.patch_string(call[1], {&patch, 1});
+  return std::max(key.bytes, patch.end());
 }
 
-uint64_t overwrite(Call& call, const KeyEntry& key, uint64_t offset, std::string_view part) {
-  std::string value = grown(call, key.value, offset + part.size());
-  value.replace(offset, part.size(), part);
-  call.put_string(call[1], value, key.expires);
-  return value.size();
+void StringEditor::set(uint64_t offset, uint8_t byte) {
+  const uint64_t begin = offset - offset % kPieceBytes;
+  const auto [piece, is_new] = pieces_.try_emplace(begin);
+  if (is_new && begin < value_.size()) {
+    value_.copy(piece->second.data(), kPieceBytes, begin);
+  }
+  piece->second[offset - begin] = static_cast<char>(byte);
+}
+
+void StringEditor::save(Call& call, uint64_t size) const {
+  std::vector<StringPatch> patches;
+  if (size > value_.size()) {
+    patches.push_back({size, {}});
+  }
+  for (const auto& [begin, bytes] : pieces_) {
+    patches.push_back({begin, {bytes.data(), std::min<size_t>(kPieceBytes, size - begin)}});
+  }
+  call.patch_string(call[1], patches);
+}
+
+uint8_t StringEditor::get(uint64_t offset) const {
+  if (const auto piece = pieces_.find(offset - offset % kPieceBytes); piece != pieces_.end()) {
+    return static_cast<uint8_t>(piece->second[offset % kPieceBytes]);
+  }
+  if (offset >= value_.size()) {
+    return 0;
+  }
+  return static_cast<uint8_t>(value_[offset]);
 }
 
 bool delete_key(Call& call, std::string_view key) {

@@ -2,7 +2,9 @@
 // Helpers for the commands in this folder: rights, expiry times, ranges and arithmetic.
 #pragma once
 
+#include <array>
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -69,12 +71,30 @@ using Value = std::optional<std::string_view>;
   return Value(key.value);
 }
 void tell_value(ReplyWriter& reply, Value value);
-// Returns a copy of the string, padded with zero bytes to at least this size.
-[[nodiscard]] std::string grown(Call& call, std::string_view value, uint64_t size);
 // Writes `part` into a string at `offset`, and returns the string's new size. The string's key is
 // the command's first argument, and `key` must be the result of looking it up.
 [[nodiscard]] uint64_t overwrite(Call& call, const KeyEntry& key, uint64_t offset,
                                  std::string_view part);
+
+// Collects scattered changes of a string without copying the string, and saves them as one change.
+// Bytes past the end read as zeros. The value must stay valid until save().
+class StringEditor {
+ public:
+  explicit StringEditor(std::string_view value) : value_(value) {}
+
+  void set(uint64_t offset, uint8_t byte);
+  // Writes the changes to the command's first key, whose string then has `size` bytes.
+  // REQUIRES: `size` covers the old value and all changes.
+  void save(Call& call, uint64_t size) const;
+
+  [[nodiscard]] uint8_t get(uint64_t offset) const;
+
+ private:
+  static constexpr size_t kPieceBytes = 64;
+
+  std::string_view value_;
+  std::map<uint64_t, std::array<char, kPieceBytes>> pieces_;  // the changed ones, by offset
+};
 
 // These change a key and send the keyspace notifications. The first three return true if the key
 // was changed.

@@ -196,7 +196,11 @@ void append(Call& call) {
   overwrite_and_reply(call, key, key.value.size(), call[2]);
 }
 
-void string_length(Call& call) { call.reply.integer(std::ssize(call.find_string(call[1]).value)); }
+void string_length(Call& call) {
+  const KeyEntry key = call.find(call[1]);
+  Call::require(key.type == Type::kString, kWrongType);
+  call.reply.integer(static_cast<int64_t>(key.bytes));
+}
 
 void setrange(Call& call) {
   const int64_t offset = call.integer(2);
@@ -210,10 +214,21 @@ void setrange(Call& call) {
 void getrange(Call& call) {
   const int64_t first = call.integer(2);
   const int64_t last = call.integer(3);
-  const std::string_view value = call.find_string(call[1]).value;
+  const std::string_view value = call.peek_string(call[1]).value;
   const IndexRange span =
       first < 0 && first > last ? IndexRange() : span_of(first, last, value.size());
+  call.charge_read(span.end - span.begin);
   call.reply.bulk(value.substr(span.begin, span.end - span.begin));
+}
+
+uint64_t range_copied(Arguments arguments, uint64_t size) {
+  int64_t first = 0;
+  int64_t last = 0;
+  if (!state::parse_whole(arguments[2], first) || !state::parse_whole(arguments[3], last)) {
+    return 0;
+  }
+  const IndexRange span = span_of(first, last, size);
+  return span.end - span.begin;
 }
 
 // ---- the longest common subsequence -------------------------------------------------------------
@@ -357,7 +372,7 @@ constexpr Command kStringCommands[] = {
      "Decrements the integer value of a key by a given amount.", incrby<-1>},
     {"incrbyfloat", 3, kStoreFast, kOneKey, "string", "2.6.0", kLevel1,
      "Increments the value of a key by a decimal number.", incrbyfloat},
-    {"append", 3, kStoreFast | kBlind, kOneKey, "string", "2.0.0", kLevel1,
+    {"append", 3, kStoreFast | kBlind, kOneKey.with(nothing_copied), "string", "2.0.0", kLevel1,
      "Adds bytes at the end of a string value.", append},
     {"strlen", 2, kReadFast, kOneKey, "string", "2.2.0", kLevel1, "Returns the length of a value.",
      string_length},
