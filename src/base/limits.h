@@ -64,7 +64,7 @@ inline constexpr size_t kServedCallsMax = 65'536;
 // The maximum number of other nodes to which a node keeps connections.
 inline constexpr size_t kPeersMax = 1'024;
 // The maximum number of accepted connections from other nodes that have not yet identified
-// themselves. Further connections wait in the kernel's accept queue.
+// themselves. A further connection displaces one of them.
 inline constexpr size_t kGreetingLinksMax = 64;
 // The maximum number of bytes queued for sending to one peer. Further messages are dropped, and
 // Raft resends what is needed.

@@ -97,8 +97,10 @@ void Connection::admit_sender() {
                                    return;
                                  }
                                  if (!caller.ok()) {
-                                   self->turn_away(caller.status());
-                                 } else if (self->begin_body()) {
+                                   return self->turn_away(caller.status());
+                                 }
+                                 self->note_login();
+                                 if (self->begin_body()) {
                                    self->advance();
                                  }
                                });
@@ -189,6 +191,7 @@ void Connection::admit(const std::weak_ptr<Server::SharedState>& server,
         }
         const bool was_queued = exchange->request().caller != nullptr;
         exchange->set_caller(*caller);
+        exchange->note_login();
         if (const auto shared = server.lock();
             shared && !was_queued && shared->must_queue(*exchange)) {
           shared->queue_request(exchange, [server, exchange] { admit(server, exchange); });

@@ -38,26 +38,15 @@ std::string_view content_type_of(std::string_view name) {
   return "";
 }
 
-// A static file, with a compressed copy for each Content-Encoding that makes it smaller. The file
-// is compressed once, not for each request.
 struct StaticFile {
   std::string_view type;
   std::string tag;
-  std::map<ContentEncoding, std::string> bodies;
+  StaticBody body;
 };
 
 StaticFile file_of(std::string_view name, std::string bytes) {
-  StaticFile file;
-  file.type = content_type_of(name);
-  file.tag = "\"" + std::to_string(hash64(bytes)) + "\"";
-  for (const ContentEncoding coding : {ContentEncoding::kGzip, ContentEncoding::kZstd}) {
-    std::string packed;
-    if (pack(coding, bytes, packed)) {
-      file.bodies[coding] = std::move(packed);
-    }
-  }
-  file.bodies[ContentEncoding::kIdentity] = std::move(bytes);
-  return file;
+  std::string tag = "\"" + std::to_string(hash64(bytes)) + "\"";
+  return {content_type_of(name), std::move(tag), StaticBody(std::move(bytes))};
 }
 
 class AssetFiles {
@@ -113,15 +102,7 @@ void send(const StaticFile* file, std::string_view caching, const Request& reque
     responder.send(std::move(response));
     return;
   }
-  auto body = file->bodies.find(choose_coding(request.header("Accept-Encoding").value_or("")));
-  if (body == file->bodies.end()) {
-    body = file->bodies.find(ContentEncoding::kIdentity);
-  }
-  if (body->first != ContentEncoding::kIdentity) {
-    response.headers.emplace_back("Content-Encoding", name_of(body->first));
-  }
-  response.is_encoded = true;
-  response.body = body->second;
+  file->body.copy_to(response, request);
   responder.send(std::move(response));
 }
 

@@ -95,6 +95,8 @@ void Connection::enter(State state, Duration allowed) {
   set_deadline(shared_->now() + allowed);
 }
 
+bool Connection::needs_login() const { return shared_->options.gate != nullptr; }
+
 void Connection::on_open() { enter(State::kIdle, shared_->options.idle_timeout); }
 
 void Connection::refuse(RejectReason why) {

@@ -47,6 +47,10 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool is(State state) const { return is_open() && state_ == state; }
   void enter(State state, Duration allowed);
 
+  [[nodiscard]] bool is_idle() const override {
+    return state_ == State::kIdle && output_bytes() == 0;
+  }
+  [[nodiscard]] bool needs_login() const override;
   void on_open() override;
   void refuse(RejectReason why) override;
   [[nodiscard]] bool may_take() const override;

@@ -8,6 +8,7 @@
 
 #include "base/status.h"
 #include "base/text.h"
+#include "http/encoding.h"
 #include "http/json.h"
 
 namespace quorate::http {
@@ -471,26 +472,32 @@ std::string docs_page(const Router& router, std::string_view version) {
 }
 
 void bind_docs(Router& router, std::string_view version) {
-  const std::string text(version);
+  // A page is rendered for its first request, when the router also has these two routes.
+  const auto serve = [&router, version](std::string_view type, decltype(&docs_page) render) {
+    return [&router, type, render, text = std::string(version), body = std::optional<StaticBody>()](
+               const Request& request, const Responder& responder) mutable {
+      if (!body.has_value()) {
+        body.emplace(render(router, text));
+      }
+      Response response{.content_type = type, .headers = {{"Vary", "Accept-Encoding"}}};
+      body->copy_to(response, request);
+      responder.send(std::move(response));
+    };
+  };
   router.add({.method = Method::kGet,
               .pattern = "/openapi.json",
               .group = "Documentation",
               .summary = "This API as an OpenAPI 3 document.",
               .answer_example = R"({"openapi":"3.0.3"})",
               .access = RouteAccess::kAnyone},
-             [&router, text](const Request&, Responder responder) {
-               responder.send({.body = openapi_document(router, text)});
-             });
+             serve("application/json", openapi_document));
   router.add({.method = Method::kGet,
               .pattern = "/docs",
               .group = "Documentation",
               .summary = "This page.",
               .answer_example = kPageExample,
               .access = RouteAccess::kAnyone},
-             [&router, text](const Request&, Responder responder) {
-               responder.send(
-                   {.content_type = "text/html; charset=utf-8", .body = docs_page(router, text)});
-             });
+             serve("text/html; charset=utf-8", docs_page));
 }
 
 }  // namespace quorate::http

@@ -304,4 +304,26 @@ Result<std::string> unpack(ContentEncoding coding, std::string_view packed, size
   return decompressor.release_body();
 }
 
+StaticBody::StaticBody(std::string bytes) {
+  for (const ContentEncoding coding : {ContentEncoding::kGzip, ContentEncoding::kZstd}) {
+    std::string packed;
+    if (pack(coding, bytes, packed)) {
+      bodies_[coding] = std::move(packed);
+    }
+  }
+  bodies_[ContentEncoding::kIdentity] = std::move(bytes);
+}
+
+void StaticBody::copy_to(Response& response, const Request& request) const {
+  auto body = bodies_.find(choose_coding(request.header("Accept-Encoding").value_or("")));
+  if (body == bodies_.end()) {
+    body = bodies_.find(ContentEncoding::kIdentity);
+  }
+  if (body->first != ContentEncoding::kIdentity) {
+    response.headers.emplace_back("Content-Encoding", name_of(body->first));
+  }
+  response.is_encoded = true;
+  response.body = body->second;
+}
+
 }  // namespace quorate::http

@@ -9,12 +9,14 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
 
 #include "base/status.h"
+#include "http/message.h"
 
 namespace quorate::http {
 
@@ -34,6 +36,17 @@ inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
 // at most `bytes_max` bytes. After false, the contents of `packed` are unspecified.
 [[nodiscard]] bool pack(ContentEncoding coding, std::string_view body, std::string& packed,
                         size_t bytes_max = SIZE_MAX);
+
+// A response body that never changes. It is compressed once, not for each request.
+class StaticBody {
+ public:
+  explicit StaticBody(std::string bytes);
+  // Sets the body of `response`, in the coding that `request` prefers.
+  void copy_to(Response& response, const Request& request) const;
+
+ private:
+  std::map<ContentEncoding, std::string> bodies_;  // without the codings that save nothing
+};
 
 // Decompresses a body, one megabyte per step, so that other requests can be served in between. The
 // input may consist of several gzip members or zstd frames, whose contents are concatenated.

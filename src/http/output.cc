@@ -80,7 +80,8 @@ void Connection::answer(const SocketExchange& exchange, Response response) {
     return;  // the client has gone
   }
   gone_ = nullptr;
-  const bool keep_alive = exchange.keep_alive() && !shared_->is_draining();
+  // A health check never logs in, and the time limit for that must not interrupt its next request.
+  const bool keep_alive = exchange.keep_alive() && !shared_->is_draining() && !is_login_overdue();
   encode_body(exchange.request(), response);
   if (!has_room_for(response.body.size())) {
     const Method method = exchange.request().method;

@@ -39,7 +39,8 @@ listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
           .write_timeout = options.write_timeout,
           .shortest_timeout =
               std::min({options.idle_timeout, options.header_timeout, options.body_timeout,
-                        options.write_timeout, options.stream_ping})};
+                        options.write_timeout, options.stream_ping}),
+          .replaceable_connections = kOperatorConnections};
 }
 
 // The result is never SharedState::kLargeBodies.

@@ -41,6 +41,10 @@ namespace quorate::http {
 // the response has it too, with the identity of the responding cluster.
 inline constexpr std::string_view kClusterHeader = "Quorate-Cluster";
 
+// A full server closes one of this many newest connections for a new one, so that a leak locks out
+// neither operators nor health checks.
+inline constexpr size_t kOperatorConnections = 32;
+
 struct ServerOptions {
   size_t connections_max = limits::kConnectionsMax;
   size_t header_bytes_max = limits::kHttpHeaderBytesMax;

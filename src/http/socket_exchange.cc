@@ -98,6 +98,12 @@ SocketExchange::~SocketExchange() {
   }
 }
 
+void SocketExchange::note_login() {
+  if (const std::shared_ptr<Connection> connection = connection_.lock()) {
+    connection->note_login();
+  }
+}
+
 void SocketExchange::set_match(Router::Route* route, RequestTarget target, Router::Match match) {
   route_ = route;
   request_.query = std::move(target.query);
@@ -105,6 +111,9 @@ void SocketExchange::set_match(Router::Route* route, RequestTarget target, Route
 }
 
 std::optional<Status> SocketExchange::decode_body(size_t bytes_max) {
+  if (route_->text.access == RouteAccess::kAnyone) {
+    return Status::success();  // open pages ignore the body, which may be a decompression bomb
+  }
   if (decompressor_ == nullptr) {
     const std::optional<ContentEncoding> coding =
         coding_of(request_.header("Content-Encoding").value_or("identity"));

@@ -8,6 +8,7 @@
 #include "base/assert.h"
 #include "base/shrink.h"
 #include "listener/connection_set.h"
+#include "login/budget.h"
 
 namespace quorate::listener {
 namespace {
@@ -110,6 +111,8 @@ namespace {
 constexpr int kRequestsAtOnce = 32;
 // Most clients read the error for an oversized request only after they have sent all of it.
 constexpr size_t kLingerBytesMax = 512 * 1024 * 1024;
+// A client that has not logged in must read its responses when they reach this size.
+constexpr size_t kMeteredOutputBytesMax = 16 * 1024;
 constexpr Duration kLingerTimeout = Duration::seconds(2);
 
 }  // namespace
@@ -128,7 +131,12 @@ Connection::Connection(std::shared_ptr<ConnectionSet> all, std::unique_ptr<Strea
 Connection::~Connection() = default;
 
 void Connection::start() {
-  deadline_ = since_ + all_->limits().handshake_timeout;
+  if (all_->logins() != nullptr && (stream_->is_encrypted() || needs_login())) {
+    ticket_ = all_->logins()->admit(peer_, [this] { close(); });
+    stream_->set_ticket(ticket_);
+  } else {
+    deadline_ = since_ + all_->limits().handshake_timeout;
+  }
   stream_->handshake([self = shared_from_this()](const IoError& error) {
     const bool is_clear = is_in_the_clear(error);
     if ((error && !is_clear) || self->phase_ != Phase::kHandshake) {
@@ -139,11 +147,24 @@ void Connection::start() {
     self->deadline_ = Instant::never();
     if (is_clear) {
       self->refuse(RejectReason::kTlsExpected);
-    } else {
-      self->on_open();
-      self->read();
+      return;
     }
+    if (!self->needs_login()) {
+      self->note_login();
+    }
+    self->on_open();
+    self->read();
   });
+}
+
+void Connection::note_login() {
+  if (ticket_ != nullptr) {
+    std::exchange(ticket_, nullptr)->log_in();
+  }
+}
+
+bool Connection::is_login_overdue() const {
+  return ticket_ != nullptr && all_->now() - since_ >= all_->logins()->timeout() / 2;
 }
 
 void Connection::reject() {
@@ -157,6 +178,9 @@ void Connection::reject() {
 // ---- requests -----------------------------------------------------------------------------------
 
 bool Connection::is_full() const {
+  if (is_metered()) {
+    return output_bytes() >= kMeteredOutputBytesMax;
+  }
   const ConnectionSet::Limits& limits = all_->limits();
   return expected_bytes_ >= limits.answer_bytes_max ||
          output_bytes() + expected_bytes_ >= limits.unread_bytes_max;
@@ -172,7 +196,7 @@ void Connection::advance() {
   do {
     advancing_ = true;
     do {
-      while (left > 0 && can_take() && take_next()) {
+      while (left > 0 && can_take() && (is_metered() ? take_metered() : take_next())) {
         left = output_bytes() < output_max ? left - 1 : 0;
       }
     } while (on_pause());
@@ -197,8 +221,26 @@ void Connection::advance() {
   read();
 }
 
+// Like take_next(), but also charges the costs that the loop's processor time does not show.
+bool Connection::take_metered() {
+  const size_t before = output_bytes();
+  const bool has_taken = take_next();
+  if (ticket_ != nullptr) {
+    ticket_->charge_memory(std::max(output_bytes(), before) - before);
+    if (is_open() && !may_take()) {  // before a login, a request waits mainly for this
+      ticket_->charge_password_check();
+    }
+  }
+  return has_taken;
+}
+
 void Connection::queue_up() {
-  if (!std::exchange(queued_, true)) {
+  if (std::exchange(queued_, true)) {
+    return;
+  }
+  if (is_metered()) {
+    ticket_->run([self = shared_from_this()] { self->on_turn(); });
+  } else {
     all_->queue(shared_from_this());
   }
 }
@@ -475,6 +517,9 @@ void Connection::close() {
   (void)has_delivered(written_);
   phase_ = Phase::kClosed;
   stream_->close();
+  if (ticket_ != nullptr) {
+    std::exchange(ticket_, nullptr)->release();
+  }
   on_closed();
   note_progress();
   output_.drop();

@@ -103,6 +103,12 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void on_sweep(Instant now);
   void drain();
   void close();
+  // True if the protocol allows the server to close the connection now.
+  [[nodiscard]] virtual bool is_idle() const { return false; }
+
+  // ---- for authentication -----------------------------------------------------------------------
+  // Lifts the limits of login::Budget for good, because the client has shown valid credentials.
+  void note_login();
 
   // ---- for writers that wait ------------------------------------------------------------------
   // Calls `wake` once, when a response was completed or a write has ended, or when the connection
@@ -147,6 +153,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   Connection(std::shared_ptr<ConnectionSet> all, std::unique_ptr<Stream> stream, AcceptInfo origin);
 
   // ---- the protocol ---------------------------------------------------------------------------
+  // True if a new client must show credentials. Otherwise its TLS handshake counts as its login.
+  [[nodiscard]] virtual bool needs_login() const = 0;
   // Called once, after the handshake.
   virtual void on_open() {}
   // Responds with an error, and ends the connection with end_requests().
@@ -213,6 +221,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Discards the buffered input.
   void drop_input();
 
+  // True if the client has used up half of its time for logging in.
+  [[nodiscard]] bool is_login_overdue() const;
   [[nodiscard]] Instant deadline() const { return deadline_; }
   void set_deadline(Instant deadline) { deadline_ = deadline; }
   [[nodiscard]] bool has_peer_left() const { return stream_->peer_left(); }
@@ -227,6 +237,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] bool can_take() const { return is_open() && !is_full() && may_take(); }
   [[nodiscard]] bool hold_input() { return input_share_.hold(input_.size() + request_bytes()); }
   [[nodiscard]] bool hold_output(size_t wanted);
+  // Without TLS, work is not metered, since anyone could impersonate a node anyway.
+  [[nodiscard]] bool is_metered() const { return ticket_ != nullptr && stream_->is_encrypted(); }
+  [[nodiscard]] bool take_metered();
   void queue_up();
   void make_room();
   void on_read(const IoError& error, size_t size);
@@ -240,6 +253,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   const AcceptInfo origin_;
   const std::string peer_;
   const Instant since_;
+  std::shared_ptr<login::Ticket> ticket_;  // null after the login or the close
   Instant used_at_;
   // When the connection's current wait times out. Used for the TLS handshake, the lingering close,
   // and timeouts that the protocol sets.

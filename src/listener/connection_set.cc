@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "login/budget.h"
 
 namespace quorate::listener {
 namespace {
@@ -12,6 +13,8 @@ namespace {
 // The maximum number of queued connections that one call of run_queue() serves. A connection waits
 // in the queue if its client has sent more requests than may be started at once.
 constexpr size_t kTurnsAtOnce = 8;
+// A busy connection is not replaced before it has had this long for its request.
+constexpr Duration kReplaceableAge = Duration::seconds(5);
 
 // Returns how often each connection is checked for timeouts: every quarter of the shortest timeout,
 // and at least once a second. A timeout is late by at most this interval.
@@ -33,6 +36,7 @@ ConnectionSet::~ConnectionSet() = default;
 // ---- opening and closing ------------------------------------------------------------------------
 
 Result<uint16_t> ConnectionSet::listen(const ListenOptions& options) {
+  logins_ = options.logins;
   auto port = std::make_shared<uint16_t>(0);
   Result<std::unique_ptr<Listener>> listener =
       loop_.listen(options, [self = weak_from_this(), port](std::unique_ptr<Stream> stream) {
@@ -47,13 +51,16 @@ Result<uint16_t> ConnectionSet::listen(const ListenOptions& options) {
 }
 
 void ConnectionSet::accept(std::unique_ptr<Stream> stream, uint16_t port) {
-  const bool is_full = connections_.size() >= limits_.connections_max;
+  const bool is_full = connections_.size() >= limits_.connections_max && !free_slot();
   const uint64_t id = limits_.id_base + ++accepted_;
   const std::shared_ptr<Connection> connection =
       make(std::move(stream), Connection::AcceptInfo{.id = id, .port = port});
   connections_.emplace(id, connection);
   if (is_full) {
     ++refused_;
+    if (logins_ != nullptr) {
+      logins_->count(&login::DropReport::refused, connection->peer());
+    }
   }
   if (open_gauge_ != nullptr) {
     open_gauge_->set(static_cast<int64_t>(connections_.size()));
@@ -66,6 +73,42 @@ void ConnectionSet::accept(std::unique_ptr<Stream> stream, uint16_t port) {
   } else {
     connection->start();
   }
+}
+
+// Closes a connection in favour of a new one, if it can. A few logins in progress are spared, so
+// that an operator and a health check do not displace each other.
+bool ConnectionSet::free_slot() {
+  if (logins_ == nullptr) {
+    return false;
+  }
+  if (logins_->pending() > limits_.replaceable_connections / 2) {
+    logins_->displace();
+    return true;
+  }
+  Connection* const replaced = find_replaceable();
+  if (replaced == nullptr) {
+    return false;
+  }
+  logins_->count(&login::DropReport::displaced, replaced->peer());
+  replaced->close();
+  return true;
+}
+
+// Only the newest connections are candidates, so that a leak does not harm established clients.
+// Returns the oldest idle candidate, or else the oldest one, which may be a leaked watch.
+Connection* ConnectionSet::find_replaceable() const {
+  const size_t count = std::min(limits_.replaceable_connections, connections_.size());
+  const auto end = connections_.end();
+  const auto oldest = std::prev(end, static_cast<std::ptrdiff_t>(count));
+  const auto idle =
+      std::find_if(oldest, end, [](const auto& entry) { return entry.second->is_idle(); });
+  if (idle != end) {
+    return idle->second.get();
+  }
+  if (oldest != end && now() - oldest->second->since() >= kReplaceableAge) {
+    return oldest->second.get();
+  }
+  return nullptr;
 }
 
 void ConnectionSet::forget(const Connection& connection) {

@@ -76,6 +76,8 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
     Duration write_timeout;  // how long a write may make no progress
     Duration shortest_timeout;
     uint64_t id_base = 0;  // connection ids start above this number
+    // If the server is full, a new connection may replace one of this many newest connections.
+    size_t replaceable_connections = 0;
   };
   // A function that schedules a callback for the end of the current iteration of the event loop,
   // before the loop blocks.
@@ -117,6 +119,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
 
   // ---- views ----------------------------------------------------------------------------------
   [[nodiscard]] const Limits& limits() const { return limits_; }
+  [[nodiscard]] login::Budget* logins() const { return logins_; }  // may be null
   [[nodiscard]] Instant now() const { return clock_.now(); }
   // The time of the first wake() in this iteration of the event loop. It serves as the current time
   // for the responses that complete in that iteration, which saves reading the clock.
@@ -144,6 +147,8 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   Counter* refused_total_ = nullptr;
 
  private:
+  [[nodiscard]] bool free_slot();
+  [[nodiscard]] Connection* find_replaceable() const;
   void sweep();
   void run_woken();
   void post_queue();
@@ -154,6 +159,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   const std::shared_ptr<ByteBudget> input_;
   const std::shared_ptr<ByteBudget> output_;
   std::vector<std::unique_ptr<Listener>> listeners_;
+  login::Budget* logins_ = nullptr;
   TimeoutSweep<uint64_t, Connection> sweep_;
   decltype(sweep_)::Connections connections_;  // by connection id
   uint64_t accepted_ = 0;

@@ -11,6 +11,7 @@
 
 #include "base/assert.h"
 #include "listener/poller.h"
+#include "login/tls.h"
 
 namespace quorate::listener {
 
@@ -33,6 +34,7 @@ Status TlsServerContext::reload() {
   };
   context->set_options(
       ssl::context::default_workarounds | ssl::context::no_tlsv1 | ssl::context::no_tlsv1_1, error);
+  RETURN_IF_ERROR(login::allow_only_cheap_key_exchanges(context->native_handle()));
   context->use_certificate_chain_file(files_.certificate, error);
   if (error) {
     return wrong(files_.certificate);
@@ -57,7 +59,7 @@ using asio::ip::tcp;
 
 namespace {
 
-constexpr auto kPauseAfterError = std::chrono::milliseconds(50);
+constexpr Duration kPauseAfterError = Duration::millis(50);
 // The backlog for listen(). The kernel reduces it to net.core.somaxconn, so this asks for the
 // maximum. When a node fails, all of its clients connect to another one at once. A client that
 // finds the backlog full only tries again after one second, then three, then seven.
@@ -133,23 +135,26 @@ struct Listener::State : std::enable_shared_from_this<State> {
       return;
     }
     if (error) {
-      pause();
-      return;
+      accept_after(kPauseAfterError);
+    } else if (tls && logins != nullptr) {
+      accept_after(logins->meter_accepts([&] { accept_batch(std::move(socket)); }));
+    } else {
+      accept_batch(std::move(socket));
+      accept_after(Duration());
     }
-    start_stream(std::move(socket));
-    // A busy loop runs this handler only every few milliseconds. With one connection each time, a
-    // health check would wait for seconds behind a burst of new connections. TLS is exempt, because
-    // so many handshakes at once would delay the messages of Raft.
+  }
+
+  // A busy loop runs on_accept() only every few milliseconds. With one connection each time, a
+  // health check would wait for seconds behind a burst of new connections.
+  void accept_batch(tcp::socket first) {
     constexpr int kAcceptsAtOnce = 32;
+    start_stream(std::move(first));
     IoError failure;
     acceptor.non_blocking(true, failure);
-    for (int count = 1; count < kAcceptsAtOnce && !failure && !tls; ++count) {
+    for (int count = 1; count < kAcceptsAtOnce && !failure; ++count) {
       if (tcp::socket next = acceptor.accept(failure); !failure) {
         start_stream(std::move(next));
       }
-    }
-    if (acceptor.is_open()) {  // the callback may have stopped us
-      accept();
     }
   }
 
@@ -164,8 +169,14 @@ struct Listener::State : std::enable_shared_from_this<State> {
     }
   }
 
-  void pause() {
-    timer.expires_after(kPauseAfterError);
+  void accept_after(Duration pause) {
+    if (!acceptor.is_open()) {
+      return;  // the callback has stopped us
+    }
+    if (pause == Duration()) {
+      return accept();
+    }
+    timer.expires_after(std::chrono::nanoseconds(pause.nanos()));
     timer.async_wait([self = shared_from_this()](const IoError&) {
       if (self->acceptor.is_open()) {
         self->accept();
@@ -177,6 +188,7 @@ struct Listener::State : std::enable_shared_from_this<State> {
   asio::steady_timer timer;
   std::shared_ptr<const TlsServerContext> tls;  // null: plaintext
   std::shared_ptr<Poller> poller;               // for plaintext connections
+  login::Budget* logins = nullptr;
   Accepted accepted;
   uint16_t port = 0;
 };
@@ -195,6 +207,7 @@ Result<std::unique_ptr<Listener>> Listener::open(asio::io_context& loop,
   RETURN_IF_ERROR(endpoint);
   auto state = std::make_shared<State>(loop, std::move(accepted));
   state->tls = options.tls;
+  state->logins = options.logins;
   if (options.tls == nullptr) {
     Result<std::shared_ptr<Poller>> poller = Poller::open(loop);
     RETURN_IF_ERROR(poller);

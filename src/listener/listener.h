@@ -66,6 +66,9 @@ struct ListenOptions {
   // Allows other processes to listen on the same port (SO_REUSEPORT). The kernel then distributes
   // the connections among them.
   bool is_shared = false;
+  // Limits the connections that have not logged in, unless it is null. It must outlive the server,
+  // and be the same for all its addresses.
+  login::Budget* logins = nullptr;
 };
 
 // Checks that no socket listens at the address in `options`, not even one with SO_REUSEPORT.

@@ -19,6 +19,11 @@ namespace boost::asio::ssl {
 class context;
 }
 
+namespace quorate::login {
+class Budget;
+class Ticket;
+}  // namespace quorate::login
+
 namespace quorate::listener {
 
 using IoError = boost::system::error_code;
@@ -28,6 +33,9 @@ class Stream {
   using Done = UniqueFunction<void(const IoError&, size_t)>;
   virtual ~Stream() = default;
 
+  // An encrypted stream runs its own work and its callbacks as steps of this ticket, for as long as
+  // the ticket is pending. REQUIRES: handshake() has not been called.
+  virtual void set_ticket(const std::shared_ptr<login::Ticket>&) {}
   // An encrypted stream needs this before the first read or write. If a peer sends plaintext to a
   // TLS port, the error satisfies is_in_the_clear(). The caller may then write an error message to
   // the peer. It must ignore any input and close the stream.

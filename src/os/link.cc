@@ -40,10 +40,6 @@ constexpr size_t kPartBytes = 256 * 1024;
 // One asynchronous TLS write takes at most this many bytes from the queue, but at least one frame
 // or part.
 constexpr size_t kTlsWriteBytes = 256 * 1024;
-// With TLS, the timeout for setting up a link is multiplied by this factor. Each step of the
-// handshake waits in the event loop behind all ready clients, so with the normal timeout an
-// overloaded node could never establish a link.
-constexpr int kTlsTimeoutFactor = 10;
 
 }  // namespace
 
@@ -60,7 +56,7 @@ PeerLink::~PeerLink() = default;
 
 void PeerLink::dial(const std::string& host, uint16_t port, NodeId peer) {
   peer_ = peer;
-  start_deadline(setup_.timeout);
+  start_deadline(setup_.connect_timeout);
   // Skip the resolver for a numeric address, because resolving needs a thread and a DNS query.
   error_code not_numeric;
   const asio::ip::address address = asio::ip::make_address(host, not_numeric);
@@ -98,18 +94,19 @@ void PeerLink::connect(const Endpoints& endpoints) {
         if (error) {
           self->end(CloseReason::kBroken);
         } else if (self->state_ != State::kClosed) {
+          self->start_deadline(self->setup_.hello_timeout);
           self->connected();
         }
       });
 }
 
-void PeerLink::accept() { connected(); }
+void PeerLink::accept(login::Budget& logins) {
+  ticket_ = logins.admit(address(), [this] { end(CloseReason::kTimeout); });
+  metered_.set_ticket(ticket_);
+  connected();
+}
 
 void PeerLink::connected() {
-  if (state_ == State::kClosed) {
-    return;
-  }
-  start_deadline(setup_.timeout * (setup_.tls == nullptr ? 1 : kTlsTimeoutFactor));
   error_code ignored;
   socket_.set_option(asio::ip::tcp::no_delay(true), ignored);
   // Limit the unsent data in the kernel. Frames then wait in our own queue, where an urgent one can
@@ -118,9 +115,20 @@ void PeerLink::connected() {
                sizeof(kUnsentBytesMax));
   if (setup_.tls == nullptr) {
     begin();
-    return;
+  } else if (dialled_) {
+    handshake();
+  } else {
+    metered_.await_input([self = shared_from_this()](const error_code& error) {
+      if (error) {
+        return self->end(CloseReason::kBroken);
+      }
+      self->handshake();
+    });
   }
-  tls_.emplace(socket_, *setup_.tls);
+}
+
+void PeerLink::handshake() {
+  tls_.emplace(metered_, *setup_.tls);
   tls_->async_handshake(dialled_ ? asio::ssl::stream_base::client : asio::ssl::stream_base::server,
                         [self = shared_from_this()](const error_code& error) {
                           if (!error) {
@@ -202,6 +210,9 @@ bool PeerLink::take_hello() {
     return false;
   }
   received_.consume(hello_bytes(received_.waiting()));
+  if (ticket_ != nullptr) {
+    ticket_->log_in();
+  }
   const std::optional<CloseReason> refusal = owner_->on_hello(*this, *hello);
   if (state_ == State::kClosed) {
     return false;  // a callback in on_hello() closed this link
@@ -413,6 +424,9 @@ void PeerLink::end(CloseReason reason) {
 void PeerLink::shut() {
   state_ = State::kClosed;
   setup_.loop.cancel(std::exchange(deadline_, env::TimerId::kNone));
+  if (ticket_ != nullptr) {
+    ticket_->release();
+  }
   resolver_.cancel();
   error_code ignored;
   socket_.close(ignored);
@@ -442,6 +456,7 @@ bool names_node(X509* certificate, NodeId node) {
 Result<std::shared_ptr<ssl::context>> make_tls(const TlsFiles& files) {
   const auto context = std::make_shared<ssl::context>(ssl::context::tls);
   SSL_CTX_set_min_proto_version(context->native_handle(), TLS1_3_VERSION);
+  RETURN_IF_ERROR(login::allow_only_cheap_key_exchanges(context->native_handle()));
   // Links are long-lived, so session resumption saves nothing, and it would skip the certificate
   // check.
   SSL_CTX_set_session_cache_mode(context->native_handle(), SSL_SESS_CACHE_OFF);

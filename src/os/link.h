@@ -30,6 +30,7 @@
 #include "base/bytes.h"
 #include "base/ids.h"
 #include "base/status.h"
+#include "login/tls.h"
 #include "os/net.h"
 #include "os/wire.h"
 
@@ -68,9 +69,10 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
     Loop& loop;
     LinkDelegate& owner;
     Net::Counters& counters;
-    TlsContext tls;    // null without TLS
-    Hello hello;       // the hello to send
-    Duration timeout;  // for receiving the peer's hello
+    TlsContext tls;  // null without TLS
+    Hello hello;     // the hello to send
+    Duration connect_timeout;
+    Duration hello_timeout;
   };
 
   PeerLink(LinkOptions setup, Socket socket, bool dialled);
@@ -78,7 +80,8 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
 
   // Connects to host:port. The link is refused unless the node there identifies itself as `peer`.
   void dial(const std::string& host, uint16_t port, NodeId peer);
-  void accept();
+  // The link counts against `logins` until the peer has identified itself.
+  void accept(login::Budget& logins);
   // Closes the link without notifying the owner.
   void close();
   // Closes the link and reports `reason` to the owner's on_closed().
@@ -124,6 +127,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   void start_deadline(Duration timeout);
   void connect(const Endpoints& endpoints);
   void connected();
+  void handshake();
   void begin();
   void read();
   void on_read(const boost::system::error_code& error, size_t size);
@@ -140,7 +144,9 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   LinkDelegate* owner_;  // nullptr once closed
   Socket socket_;
   boost::asio::ip::tcp::resolver resolver_;
-  std::optional<boost::asio::ssl::stream<Socket&>> tls_;
+  std::shared_ptr<login::Ticket> ticket_;  // null if this node has dialled
+  login::MeteredSocket metered_{socket_};
+  std::optional<boost::asio::ssl::stream<login::MeteredSocket&>> tls_;
   const bool dialled_;
   State state_ = State::kConnecting;
   NodeId peer_;

@@ -31,6 +31,10 @@ constexpr Duration kAcceptRetry = Duration::millis(100);
 // How long this process remembers that a peer has rejected it for using a duplicate node number.
 // The time spans at least two reconnection attempts.
 constexpr Duration kRefusalStands = Duration::millis(2'000);
+// With TLS, the timeout for setting up a link is multiplied by this factor. Each step of the
+// handshake waits in the event loop behind all ready clients, so with the normal timeout an
+// overloaded node could never establish a link.
+constexpr int kTlsTimeoutFactor = 10;
 
 struct Address {
   std::string host;
@@ -74,7 +78,10 @@ class Net::Core final : public LinkDelegate {
         process_(random_number()),
         begun_(loop.clock().now()),
         prng_(process_),
-        acceptor_(loop.context()) {}
+        acceptor_(loop.context()),
+        logins_(loop.clock(), loop,
+                {.connections_max = limits::kGreetingLinksMax,
+                 .timeout = options_.connect_timeout * (options_.tls ? kTlsTimeoutFactor : 1)}) {}
   ~Core() override;
 
   [[nodiscard]] Status open();
@@ -113,12 +120,14 @@ class Net::Core final : public LinkDelegate {
   std::map<NodeId, Peer> peers_;
   Net::Counters counters_;
   tcp::acceptor acceptor_;
+  login::Budget logins_;
 
  private:
   [[nodiscard]] Status listen();
   [[nodiscard]] PeerLink::LinkOptions setup(NodeId to);
   void accept();
   void on_accept(const error_code& error, tcp::socket socket);
+  void accept_batch(tcp::socket socket);
   void dial_later(NodeId id, Peer& peer, Duration pause);
   void redial(NodeId id, Peer& peer);
   void dial(NodeId id);
@@ -135,7 +144,6 @@ class Net::Core final : public LinkDelegate {
 
   // Accepted connections whose peer has not yet identified itself.
   std::vector<std::shared_ptr<PeerLink>> greeting_;
-  bool accepting_ = false;
   // Two processes may be started with the same node number by mistake. This flag is true once this
   // process has had a working link and no peer has rejected it for a while. The process then counts
   // as the rightful user of its node number. If a peer later reports that number as a duplicate,
@@ -206,12 +214,7 @@ Status Net::Core::listen() {
 }
 
 void Net::Core::accept() {
-  if (accepting_ || greeting_.size() >= limits::kGreetingLinksMax) {
-    return;
-  }
-  accepting_ = true;
   acceptor_.async_accept(lifetime_.guard([this](const error_code& error, tcp::socket socket) {
-    accepting_ = false;
     on_accept(error, std::move(socket));
   }));
 }
@@ -220,20 +223,31 @@ void Net::Core::on_accept(const error_code& error, tcp::socket socket) {
   if (error == asio::error::operation_aborted) {
     return;
   }
-  if (error) {
-    loop_.cancel(accept_timer_);
-    accept_timer_ = loop_.start(loop_.clock().now() + kAcceptRetry, [this] { accept(); });
-    return;
+  Duration pause = kAcceptRetry;
+  if (!error) {
+    pause = logins_.meter_accepts([&] { accept_batch(std::move(socket)); });
   }
-  greeting_.push_back(std::make_shared<PeerLink>(setup(NodeId()), std::move(socket), false));
-  const std::shared_ptr<PeerLink> link = greeting_.back();
-  link->accept();
-  accept();
+  accept_timer_ = loop_.start(loop_.clock().now() + pause, [this] { accept(); });
+}
+
+// A batch is small enough that a peer's first bytes are seen before later batches displace it.
+void Net::Core::accept_batch(tcp::socket socket) {
+  error_code error;
+  acceptor_.non_blocking(true, error);
+  for (size_t left = limits::kGreetingLinksMax / 4; !error; socket = acceptor_.accept(error)) {
+    const auto link = std::make_shared<PeerLink>(setup(NodeId()), std::move(socket), false);
+    greeting_.push_back(link);
+    link->accept(logins_);
+    if (--left == 0) {
+      return;
+    }
+  }
 }
 
 PeerLink::LinkOptions Net::Core::setup(NodeId to) {
   const Hello hello{kWireVersion, options_.cluster, process_, options_.self, to};
-  return PeerLink::LinkOptions{loop_, *this, counters_, tls_, hello, options_.connect_timeout};
+  return PeerLink::LinkOptions{
+      loop_, *this, counters_, tls_, hello, options_.connect_timeout, logins_.timeout()};
 }
 
 void Net::Core::set_peer(NodeId id, const std::string& address) {
@@ -337,7 +351,6 @@ std::shared_ptr<PeerLink> Net::Core::take_greeting(PeerLink& link) {
   }
   std::shared_ptr<PeerLink> taken = std::move(*found);
   greeting_.erase(found);
-  accept();
   return taken;
 }
 
@@ -593,6 +606,7 @@ uint16_t Net::port() const {
 }
 
 const Net::Counters& Net::counters() const { return core_->counters_; }
+login::Budget& Net::logins() { return core_->logins_; }
 Status Net::reload_tls() { return core_->load_tls(); }
 void Net::set_cluster(uint64_t cluster) { core_->options_.cluster = cluster; }
 

@@ -27,6 +27,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "env/net.h"
+#include "login/budget.h"
 #include "os/loop.h"
 
 namespace quorate::os {
@@ -91,6 +92,8 @@ class Net final : public env::Net {
   // Returns the listening port, or 0 if this node does not listen.
   [[nodiscard]] uint16_t port() const;
   [[nodiscard]] const Counters& counters() const;
+  // Returns the budget of the connections that have not identified themselves.
+  [[nodiscard]] login::Budget& logins();
   // Sets Options::cluster, once a joining node has learned the id of its cluster.
   void set_cluster(uint64_t cluster);
   // Reloads the TLS files for new links. On failure, the previous TLS configuration stays in use.

@@ -309,7 +309,8 @@ constexpr ConfigKeySpec kKeys[] = {
      "without a dot and the nodes' own names are always accepted. Use * to accept any name.",
      texts<&Config::http_hosts>, true},
     {"http.connections_max", "number", "20000",
-     "Maximum number of HTTP connections. Further ones are closed; without TLS, they get status "
+     "Maximum number of HTTP connections. Further ones replace a recent one, or are closed; "
+     "without TLS, they get status "
      "503.",
      count<&Config::http_connections_max, 1, 1'000'000>},
     {"http.idle_timeout", "duration", "75s",

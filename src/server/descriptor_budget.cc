@@ -5,6 +5,7 @@
 #include <string>
 
 #include "base/limits.h"
+#include "http/server.h"
 #include "state/spill_disk.h"
 
 namespace quorate::server {
@@ -14,8 +15,6 @@ namespace {
 constexpr uint64_t kDescriptorsMin = 512;
 // The standard streams, the event loop, listening sockets, directories, and short-lived files.
 constexpr uint64_t kFixedDescriptors = 48;
-// The HTTP port gets these before the rest is shared. It serves the command line and health checks.
-constexpr uint64_t kOperatorDescriptors = 32;
 
 // Estimates how many descriptors the data files of a large node need. A file that is written with
 // direct I/O has two.
@@ -58,7 +57,7 @@ Result<DescriptorBudget> divide_descriptors(const Config& config,
   const uint64_t resp_wanted = has_resp ? config.resp_connections_max : 0;
   const uint64_t http_wanted = process.has_http ? config.http_connections_max : 0;
   // The ports get equal shares, but a port that wants less leaves the rest to the others.
-  const uint64_t share = (clients - kOperatorDescriptors) / (resp_ports + 1);
+  const uint64_t share = (clients - http::kOperatorConnections) / (resp_ports + 1);
   budget.http_connections_max =
       std::min(http_wanted, clients - resp_ports * std::min(resp_wanted, share));
   budget.resp_connections_max =

@@ -51,8 +51,9 @@ class MemoryMonitor {
       : deps_(deps), meta_(deps.node), limits_(limits), returns_memory_(returns_memory) {}
 
   // Measures the memory that the node's state machines use, and starts or stops refusing writes
-  // accordingly. Should be called several times a second.
-  void poll(Instant now);
+  // accordingly. Should be called several times a second. `client_bytes` estimates the memory of
+  // the connections, which does not count against the limit.
+  void poll(Instant now, uint64_t client_bytes);
   // Stores a limit for all nodes; zero restores their configured limits. By the time `done` is
   // called, this node uses the new limit.
   void set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done);
@@ -81,7 +82,7 @@ class MemoryMonitor {
   void evict(const std::vector<GroupId>& groups);
   [[nodiscard]] node::HeartbeatReport::MemoryPressure own_shortage() const;
   void refuse_growth();
-  void return_freed();
+  void return_freed(uint64_t client_bytes);
   void publish_metrics() const;
 
   const Dependencies deps_;
@@ -105,7 +106,8 @@ class MemoryMonitor {
   uint64_t evicted_keys_logged_ = 0;
   uint64_t used_peak_ = 0;
   Instant next_eviction_log_at_;
-  uint64_t peak_ = 0;  // largest state since memory was last returned
+  uint64_t peak_ = 0;         // largest state since memory was last returned
+  uint64_t client_peak_ = 0;  // likewise for the memory of the connections
   // Two readings of the total bytes written to the log: at the last poll, and when the idle node
   // last returned free memory to the operating system.
   uint64_t logged_bytes_ = 0;

@@ -63,6 +63,7 @@ constexpr Duration kLagInterval = Duration::seconds(1);
 constexpr Duration kUnreadyTimeout = Duration::seconds(3);
 constexpr Duration kProgressInterval = Duration::seconds(2);
 constexpr Duration kRefusalInterval = Duration::seconds(30);
+constexpr Duration kDropLogInterval = Duration::seconds(10);
 constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 // How long a shutdown waits for other nodes to take over this node's leaderships. The rest of
 // stop_timeout is left for requests in progress.
@@ -431,12 +432,14 @@ UniqueFunction<void(UniqueFunction<void()>)> NodeRuntime::at_end_of_turn() {
   };
 }
 
-listener::ListenOptions NodeRuntime::listen_options(const Address& address) const {
+listener::ListenOptions NodeRuntime::listen_options(std::string_view port, const Address& address) {
   listener::ListenOptions listen;
   listen.address = address.host;
   listen.port = address.port;
   listen.tls = tls_;
   listen.is_shared = config_.processes > 1;
+  listen.logins =
+      &logins_.try_emplace(port, clock_, *loop_, login::Budget::Options()).first->second;
   return listen;
 }
 
@@ -479,7 +482,7 @@ Status NodeRuntime::open_http() {
   }
   http_ = std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
   http_->set_end_of_turn(at_end_of_turn());
-  const Result<uint16_t> port = http_->listen(listen_options(config_.http_listen));
+  const Result<uint16_t> port = http_->listen(listen_options("http", config_.http_listen));
   RETURN_IF_ERROR(port);
   http_port_ = *port;
   log_.info("listen", {{"protocol", config_.tls() ? "https" : "http"},
@@ -575,7 +578,7 @@ Status NodeRuntime::open_resp() {
       std::move(options));
   console_->set_redis(
       [this](std::string_view question) { return resp_topology_->answer(*resp_, question); });
-  const Result<uint16_t> port = resp_->listen(listen_options(*config_.resp_listen));
+  const Result<uint16_t> port = resp_->listen(listen_options("resp", *config_.resp_listen));
   RETURN_IF_ERROR(port);
   resp_port_ = *port;
   log_.info("listen", {{"protocol", config_.tls() ? "resps" : "resp"},
@@ -592,7 +595,8 @@ Status NodeRuntime::open_sentinel() {
                                    services_->apis(), *resp_topology_, resp::sentinel_families(),
                                    nullptr},
       std::move(options));
-  const Result<uint16_t> port = sentinel_->listen(listen_options(*config_.sentinel_listen));
+  const Result<uint16_t> port =
+      sentinel_->listen(listen_options("sentinel", *config_.sentinel_listen));
   RETURN_IF_ERROR(port);
   log_.info("listen", {{"protocol", "sentinel"},
                        {"address", Address{config_.sentinel_listen->host, *port}.text()}});
@@ -640,6 +644,7 @@ void NodeRuntime::watch() {
     lag_at_ = now + kLagInterval;
     admin_->update_lag();
     tell_refusals(now);
+    log_drops(now);
     tell_lost_writes();
     if (tls_ != nullptr && certificate_watch_.poll(now)) {
       reload_certificates();
@@ -651,7 +656,7 @@ void NodeRuntime::watch() {
   if (ready) {
     provisioner_->poll(now);
   }
-  memory_->poll(now);
+  poll_memory(now);
   disk_monitor_->poll(now);
   backups_->poll(now, disk_monitor_->is_short() ? 0 : config_.backup_log_max / config_.processes);
   long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());
@@ -700,6 +705,47 @@ void NodeRuntime::tell_refusals(Instant now) {
                 {"what",
                  "the other node belongs to another cluster, speaks another version of the "
                  "protocol, has a wrong or duplicate node id, or lacks the right certificate"}});
+}
+
+void NodeRuntime::log_drops(Instant now) {
+  if (now < drops_at_) {
+    return;
+  }
+  const auto log_port = [&](std::string_view port, login::Budget& logins) {
+    if (const std::optional<login::DropReport> report = logins.take_report()) {
+      drops_at_ = now + kDropLogInterval;
+      log_.warning("connections", {{"port", port},
+                                   {"refused", report->refused},
+                                   {"displaced", report->displaced},
+                                   {"login_timeouts", report->timed_out},
+                                   {"throttled", report->throttled},
+                                   {"last_address", report->last_address}});
+    }
+  };
+  log_port("raft", net_->logins());
+  for (auto& [port, logins] : logins_) {
+    log_port(port, logins);
+  }
+}
+
+// Connections only count after their login, so that nobody else can keep the node trimming its
+// heap.
+void NodeRuntime::poll_memory(Instant now) {
+  size_t connections = http_ == nullptr ? 0 : http_->connections();
+  size_t tracked_bytes = 0;
+  for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
+    if (frontend != nullptr) {
+      resp::TrackingTable& tracking = frontend->context().tracking;
+      tracking.fit_memory_limit(memory_->bytes_max());
+      tracked_bytes += tracking.bytes();
+      connections += frontend->server().connections();
+    }
+  }
+  for (const auto& [port, logins] : logins_) {
+    connections -= logins.pending();
+  }
+  const size_t connection_bytes = config_.tls() ? 64 * 1024 : 8 * 1024;
+  memory_->poll(now, connections * connection_bytes + tracked_bytes);
 }
 
 void NodeRuntime::tell_lost_writes() {

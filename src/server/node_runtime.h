@@ -10,6 +10,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <string>
 
@@ -20,6 +21,7 @@
 #include "http/server.h"
 #include "kv/api.h"
 #include "kv/keyspaces.h"
+#include "login/budget.h"
 #include "node/node.h"
 #include "node/placement.h"
 #include "node/storage/spill_files.h"
@@ -136,12 +138,15 @@ class NodeRuntime {
   [[nodiscard]] Status open_resp();
   [[nodiscard]] Status open_sentinel();
   [[nodiscard]] resp::Frontend::Options frontend_options();
-  [[nodiscard]] listener::ListenOptions listen_options(const Address& address) const;
+  [[nodiscard]] listener::ListenOptions listen_options(std::string_view port,
+                                                       const Address& address);
   [[nodiscard]] std::string resp_address() const;
   [[nodiscard]] Status load_certificates();
   void watch();
   void tell_ready(bool ready, const std::string& why);
   void tell_refusals(Instant now);
+  void log_drops(Instant now);
+  void poll_memory(Instant now);
   void tell_lost_writes();
   void finish_stop(Instant deadline);
   void keep_leading_nothing();
@@ -184,7 +189,8 @@ class NodeRuntime {
   std::unique_ptr<kv::Api> kv_;
   std::unique_ptr<DefaultKeyspaceBinder> key_groups_;  // tells kv_ which groups store the keys
   std::unique_ptr<kv::Keyspaces> keyspaces_;
-  std::shared_ptr<listener::TlsServerContext> tls_;  // for clients; null without TLS
+  std::shared_ptr<listener::TlsServerContext> tls_;   // for clients; null without TLS
+  std::map<std::string_view, login::Budget> logins_;  // by the name of the client port
   http::Router router_;
   std::unique_ptr<http::Server> http_;
   uint16_t http_port_ = 0;
@@ -203,6 +209,7 @@ class NodeRuntime {
   uint64_t lost_writes_logged_ = 0;
   uint64_t diverged_logged_ = 0;  // diverged replicas already logged
   Instant refusals_at_;           // earliest time to log refused links again
+  Instant drops_at_;              // earliest time to log dropped connections again
   bool stopping_ = false;
   bool hands_over_ = false;
   Instant save_until_;

@@ -60,6 +60,9 @@ void Connection::refuse(RejectReason why) {
 
 void Connection::set_known(bool known) {
   is_known_ = known;
+  if (known) {
+    note_login();
+  }
   parser_.set_bounds(bounds_of(shared_->options, known));
 }
 

@@ -194,6 +194,7 @@ class Connection final : public listener::Connection {
     bool is_part = false;  // continues the reply of the previous slot
   };
 
+  [[nodiscard]] bool needs_login() const override { return !is_known_; }
   void refuse(RejectReason why) override;
   [[nodiscard]] bool may_take() const override;
   [[nodiscard]] bool take_next() override;

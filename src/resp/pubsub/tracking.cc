@@ -8,8 +8,9 @@
 namespace quorate::resp {
 namespace {
 
-// kTrackedBytesMax limits the memory for all tracked keys. Each key, and each client that tracks
-// it, counts with an overhead of kTrackedBytes.
+// All tracked keys may use a quarter as much memory as the state, within these bounds. Each key,
+// and each client that tracks it, counts with an overhead of kTrackedBytes.
+constexpr size_t kTrackedBytesMin = 16 * 1024 * 1024;
 constexpr size_t kTrackedBytesMax = 256 * 1024 * 1024;
 constexpr size_t kTrackedBytes = 96;
 // If a client's unsent invalidations exceed this size, it is told to invalidate all keys instead.
@@ -277,6 +278,8 @@ ClientTrackingState* TrackingTable::find(uint64_t connection) {
   return &found->second;
 }
 
+size_t TrackingTable::bytes() const { return key_bytes_ + items_ * kTrackedBytes; }
+
 TrackingTable::Stats TrackingTable::stats() const {
   Stats stats{trackers_.size(), readers_.size(), items_};
   for (const uint64_t id : broadcast_) {
@@ -322,8 +325,9 @@ void TrackingTable::note_write(uint64_t connection, const Backend::WrittenRevisi
 
 void TrackingTable::set_keys_max(size_t count) {
   keys_max_ = count;
-  while ((count > 0 && readers_.size() > count) ||
-         key_bytes_ + items_ * kTrackedBytes > kTrackedBytesMax) {
+  const size_t bytes_max =
+      std::clamp<size_t>(state_bytes_max_ / 4, kTrackedBytesMin, kTrackedBytesMax);
+  while ((count > 0 && readers_.size() > count) || bytes() > bytes_max) {
     ASSERT(!readers_.empty());
     invalidate(readers_.begin());
   }

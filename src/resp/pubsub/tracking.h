@@ -167,7 +167,10 @@ class TrackingTable final : private ChangeFeed::Listener {
   // Sets the maximum number of tracked keys, and invalidates any keys in excess of it. With 0, the
   // number is unlimited, and only the memory limit applies.
   void set_keys_max(size_t count);
+  // Scales the memory for tracked keys to the node's limit for its state, from the next read on.
+  void fit_memory_limit(uint64_t state_bytes_max) { state_bytes_max_ = state_bytes_max; }
 
+  [[nodiscard]] size_t bytes() const;
   [[nodiscard]] bool empty() const { return trackers_.empty(); }
   // Returns null if CLIENT TRACKING is off for the connection.
   [[nodiscard]] ClientTrackingState* find(uint64_t connection);
@@ -198,6 +201,7 @@ class TrackingTable final : private ChangeFeed::Listener {
   size_t items_ = 0;
   size_t key_bytes_ = 0;
   size_t keys_max_ = 1'000'000;
+  uint64_t state_bytes_max_ = UINT64_MAX;
   std::set<GroupId> followed_;
   size_t starting_ = 0;  // calls of start() that have not ended
   bool has_timer_ = false;
