@@ -69,8 +69,11 @@ def test_a_connection_leak_leaves_descriptors_for_files_and_operators(directory,
                                                  ssl=has_tls, ssl_ca_certs=tmp_path / "ca.pem"))
         clients_max = int(client.config_get("maxclients")["maxclients"])
         leaked = [stack.enter_context(connect(node.resp)) for _ in range(LIMIT + 50)]
-        assert leaked[-1].recv(100) == (b"" if has_tls
-                                        else b"-ERR max number of clients reached\r\n")
+        if has_tls:  # new connections displace those that have not begun their handshake
+            assert leaked[-clients_max].recv(100) == b""
+        else:
+            assert leaked[-1].recv(100) == b"-ERR max number of clients reached\r\n"
+        wait_for_line(cluster, "connections port=resp ")
         assert client.info("clients")["connected_clients"] == clients_max
         assert f"descriptors limit={LIMIT} " in node.log_text()
         assert f" resp_connections_max={clients_max} " in node.log_text()
@@ -80,6 +83,17 @@ def test_a_connection_leak_leaves_descriptors_for_files_and_operators(directory,
         subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}", *flags],
                        check=True, timeout=30)
         assert "Too many open files" not in node.log_text()
+
+
+def test_a_leak_at_the_http_port_locks_out_neither_operators_nor_health_checks(directory):
+    with (Cluster(directory, count=1, settings={"http.connections_max": 50}) as cluster,
+          contextlib.ExitStack() as stack):
+        node = cluster.start().nodes[1]
+        leaked = [stack.enter_context(connect(node.http)) for _ in range(200)]
+        assert node.ready() and node.status()
+        leaked[0].sendall(b"GET /healthz HTTP/1.0\r\n\r\n")
+        assert b" 200 " in leaked[0].recv(100), "an established client keeps its connection"
+        wait_for_line(cluster, "connections port=http ")
 
 
 # The sanitizers need descriptors of their own.
