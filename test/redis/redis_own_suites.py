@@ -3,11 +3,13 @@
 
 The suites expect port 6379 and flush that server, so each run gets its own network namespace:
 
-    unshare --map-root-user --net python redis_own_suites.py NAME Redis|Quorate FOLDER [OPTION...]
+    unshare --map-root-user --net --mount \\
+        python redis_own_suites.py NAME Redis|Quorate FOLDER [OPTION...]
 
 writes the verdicts and the output of the suite into FOLDER. The options go to the suite's tool.
 """
 import json
+import os
 import pathlib
 import re
 import subprocess
@@ -35,6 +37,7 @@ class PytestSuite:
 
     def prepare(self):
         self.python, self.folder = interpreter(self.requirements), None
+        self.programs = self.python.parent
         if self.sources:
             pinned = next(line for line in (SOURCES / self.requirements).read_text().split()
                           if line.startswith(f"{self.sources}=="))
@@ -45,8 +48,8 @@ class PytestSuite:
 
     def verdicts(self, scratch, options):
         report = scratch / "report.xml"
-        run_logged(["sh", "-c", 'PATH="${0%/*}:$PATH" exec "$0" "$@"', self.python, "-m", "pytest",
-                    "-v", f"--junitxml={report}", *self.arguments, *options],
+        run_logged(["env", f"PATH={self.programs}:{os.environ['PATH']}", self.python, "-m",
+                    "pytest", "-v", f"--junitxml={report}", *self.arguments, *options],
                    self.folder or scratch, scratch / "suite.log")
         names = {"failure": "failed", "error": "failed", "skipped": "skipped"}
         return {f"{case.get('classname')}.{case.get('name')}":
@@ -54,7 +57,29 @@ class PytestSuite:
                 for case in ElementTree.parse(report).iter("testcase")}
 
 
-class AsynqSuite:
+class JuiceFsSuite(PytestSuite):
+    """The tests need only pytest, and the program in PATH."""
+
+    def prepare(self):
+        self.python, self.folder = sys.executable, None
+        self.programs = interpreter("requirements-juicefs.txt").parent
+
+
+class GoSuite:
+    """`prepare` must compile the tests of each package into `folder`."""
+
+    def verdicts(self, scratch, options):
+        names, verdicts = {"PASS": "passed", "FAIL": "failed", "SKIP": "skipped"}, {}
+        for program in sorted(self.folder.glob("*.test")):
+            log = scratch / f"{program.stem}.log"
+            run_logged([program, "-test.v", *options], scratch, log)
+            for word, name in re.findall(r"--- (PASS|FAIL|SKIP): (\S+) \(", log.read_text()):
+                timeless = re.sub(r"\(\w{3}_\w{3}_+\d+_[\d:]{8}_.*\)", "(now)", name)
+                verdicts[f"{program.stem}.{timeless}"] = names[word]
+        return verdicts
+
+
+class AsynqSuite(GoSuite):
     def prepare(self):
         version = re.search(rf"{ASYNQ} (\S+)", (SOURCES / "go.mod").read_text())[1]
         self.folder = cached(
@@ -62,17 +87,17 @@ class AsynqSuite:
             f'cp -r --no-preserve=mode "$(go env GOMODCACHE)/{ASYNQ}@{version}/." .',
             "go test -vet=off -c . ./internal/rdb")
 
-    def verdicts(self, scratch, options):
-        names, verdicts = {"PASS": "passed", "FAIL": "failed", "SKIP": "skipped"}, {}
-        for package in ("rdb", "asynq"):
-            log = scratch / f"{package}.log"
-            run_logged([self.folder / f"{package}.test", "-test.v", *options], scratch, log)
-            for word, name in re.findall(r"--- (PASS|FAIL|SKIP): (\S+) \(", log.read_text()):
-                timeless = re.sub(r"\(\w{3}_\w{3}_+\d+_[\d:]{8}_.*\)", "(now)", name)
-                verdicts[f"{package}.{timeless}"] = names[word]
-        return verdicts
+
+class DaprSuite(GoSuite):
+    def prepare(self):
+        # The suites import the SDKs of two clouds, which are not worth optimising.
+        self.folder = cached("dapr", ["dapr/go.mod", "dapr/go.sum", "dapr/dapr_test.go"],
+                             "go test -vet=off -gcflags='github.com/...=-N -l' -c")
 
 
+# These options keep pytest from loading Quorate's own pytest.ini and conftest.py.
+STANDALONE = ("--config-file=/dev/null", f"--rootdir={SOURCES}", "--noconftest",
+              "-p", "no:cacheprovider")
 SUITES = {
     "huey": PytestSuite("--pyargs", "huey.tests.test_storage", "huey.tests.test_helpers",
                         "huey.tests.test_wrappers", "-k", "not Sqlite and not File"),
@@ -82,6 +107,10 @@ SUITES = {
         *(f"tests/test_{name}.py" for name in
           "commands pipeline pubsub scripting function lock monitor encoding hash".split()),
         "-m", "not onlycluster and not redismod", "-o", "filterwarnings=", sources="redis"),
+    "dapr": DaprSuite(),
+    "langgraph": PytestSuite(*STANDALONE, SOURCES / "langgraph_suite.py",
+                             requirements="requirements-langgraph.txt"),
+    "juicefs": JuiceFsSuite(*STANDALONE, SOURCES / "juicefs_suite.py"),
 }
 
 
@@ -97,7 +126,7 @@ def verdicts_on(server, name, scratch):
     folder = scratch / server
     folder.mkdir()
     subprocess.run(["setpriv", "--pdeathsig", "KILL", "unshare", "--map-root-user", "--net",
-                    sys.executable, __file__, name, server, folder], check=True)
+                    "--mount", sys.executable, __file__, name, server, folder], check=True)
     return json.loads((folder / "verdicts.json").read_text())
 
 

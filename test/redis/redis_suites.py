@@ -105,7 +105,8 @@ PARTS = {
 def parse():
     parser = argparse.ArgumentParser(prog="./dev suites", description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
-    names = ["redis", *(f"redis-{name}" for name in {**PROGRAMS, **STORES})]
+    programs = {**PROGRAMS, **STORES, **redis_own_suites.SUITES}
+    names = ["redis", *(f"redis-{name}" for name in programs)]
     parser.add_argument("names", nargs="+", choices=names, metavar="NAME", help=", ".join(names))
     parser.add_argument("--part", action="append", choices=PARTS, help="only this part")
     parser.add_argument("--jobs", type=int, default=10_000, help="of a failover run (10,000)")
