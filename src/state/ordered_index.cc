@@ -168,12 +168,12 @@ void OrderedIndex::open_slot(Node& node, size_t at, uint32_t head, Ref ref) {
   ++node.count;
 }
 
-void OrderedIndex::close_slot(Node& node, size_t at) {
-  ASSERT(at < node.count);
-  const size_t after = node.count - at - 1;
-  std::memmove(node.heads + at, node.heads + at + 1, after * sizeof(uint32_t));
-  std::memmove(node.refs + at, node.refs + at + 1, after * sizeof(Ref));
-  --node.count;
+void OrderedIndex::close_slots(Node& node, size_t at, size_t count) {
+  ASSERT(at + count <= node.count);
+  const size_t after = node.count - at - count;
+  std::memmove(node.heads + at, node.heads + at + count, after * sizeof(uint32_t));
+  std::memmove(node.refs + at, node.refs + at + count, after * sizeof(Ref));
+  node.count = static_cast<uint16_t>(node.count - count);
 }
 
 // Sets the length of the node's common prefix and recomputes `heads`, the four bytes of each key
@@ -195,12 +195,25 @@ uint64_t OrderedIndex::begin_change(std::string_view key, const SearchPath& path
 }
 
 void OrderedIndex::insert(Ref ref, const SearchPath& path) {
+  std::span<const Ref> refs(&ref, 1);
+  insert_some(refs, begin_change(entries_.key(ref), path));
+}
+
+void OrderedIndex::insert_all(std::span<const Ref> refs) {
+  while (!refs.empty()) {
+    const std::string_view key = entries_.key(refs.front());
+    const SearchPath path = find(key);
+    ASSERT(path.found == Slab::kNone, "the key to insert is already in the index");
+    insert_some(refs, begin_change(key, path));
+  }
+}
+
+void OrderedIndex::insert_some(std::span<const Ref>& refs, uint64_t slots) {
   if (root_ == nullptr) {
     root_ = new Leaf;
     ++leaf_count_;
   }
-  const Split split = insert_into(*root_, ref, begin_change(entries_.key(ref), path), FenceKeys{});
-  ++size_;
+  const Split split = insert_into(*root_, refs, slots, FenceKeys{});
   if (split.separator != Slab::kNone) {
     auto* const top = new Inner;
     ++inner_count_;
@@ -214,23 +227,34 @@ void OrderedIndex::insert(Ref ref, const SearchPath& path) {
   }
 }
 
-OrderedIndex::Split OrderedIndex::insert_into(Node& node, Ref ref, uint64_t slots,
-                                              const FenceKeys& fences) {
-  if (node.is_leaf) {
-    const std::string_view key = entries_.key(ref);
+OrderedIndex::Split OrderedIndex::insert_into_leaf(Leaf& node, std::span<const Ref>& refs,
+                                                   size_t at, const FenceKeys& fences) {
+  const Ref bound = at < node.count ? node.refs[at] : fences.high;
+  do {
+    const std::string_view key = entries_.key(refs.front());
     fit_prefix(node, key);
-    const size_t at = slots;
-    open_slot(node, at, head_of(key, node.prefix), ref);
-    if (node.count < kSlots) {
-      return {};
+    open_slot(node, at++, head_of(key, node.prefix), refs.front());
+    refs = refs.subspan(1);
+    ++size_;
+    if (node.count == kSlots) {
+      return split_leaf(node, at == kSlots && node.next == nullptr, fences);
     }
-    return split_leaf(*leaf(&node), at + 1 == node.count && leaf(&node)->next == nullptr, fences);
+  } while (!refs.empty() &&
+           (bound == Slab::kNone || entries_.key(refs.front()) < entries_.key(bound)));
+  return {};
+}
+
+OrderedIndex::Split OrderedIndex::insert_into(Node& node, std::span<const Ref>& refs,
+                                              uint64_t slots, const FenceKeys& fences) {
+  if (node.is_leaf) {
+    return insert_into_leaf(*leaf(&node), refs, slots, fences);
   }
   Inner& here = *inner(&node);
   const size_t child = slots % kSlots;
+  const size_t size_before = size_;
   const Split below =
-      insert_into(*here.children[child], ref, slots / kSlots, fences_of(here, child, fences));
-  ++here.sizes[child];
+      insert_into(*here.children[child], refs, slots / kSlots, fences_of(here, child, fences));
+  here.sizes[child] += static_cast<uint32_t>(size_ - size_before);
   if (below.separator == Slab::kNone) {
     return {};
   }
@@ -305,11 +329,27 @@ OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fe
   return {separator, right};
 }
 
-Ref OrderedIndex::erase(std::string_view key, const SearchPath& path) {
+void OrderedIndex::erase(Ref ref, const SearchPath& path) {
+  std::span<const Ref> refs(&ref, 1);
+  erase_some(refs, begin_change(entries_.key(ref), path));
+}
+
+Ref OrderedIndex::erase(std::string_view key) {
+  const SearchPath path = find(key);
+  ASSERT(path.found != Slab::kNone, "the key to erase is not in the index");
+  erase(path.found, path);
+  return path.found;
+}
+
+void OrderedIndex::erase_all(std::span<const Ref> refs) {
+  while (!refs.empty()) {
+    erase_some(refs, begin_change(entries_.key(refs.front()), {}));
+  }
+}
+
+void OrderedIndex::erase_some(std::span<const Ref>& refs, uint64_t slots) {
   ASSERT(root_ != nullptr && size_ > 0);
-  const Ref ref = erase_from(*root_, begin_change(key, path), FenceKeys{});
-  ASSERT(entries_.key(ref) == key, "the key to erase is not in the index");
-  --size_;
+  erase_from(*root_, refs, slots, FenceKeys{});
   // Merges may have left the root with no keys and a single child. That child becomes the root.
   while (!root_->is_leaf && root_->count == 0) {
     Inner* const top = inner(root_);
@@ -317,25 +357,36 @@ Ref OrderedIndex::erase(std::string_view key, const SearchPath& path) {
     delete top;
     --inner_count_;
   }
-  return ref;
 }
 
-Ref OrderedIndex::erase_from(Node& node, uint64_t slots, const FenceKeys& fences) {
+void OrderedIndex::erase_from_leaf(Node& node, std::span<const Ref>& refs, size_t at) {
+  ASSERT(at < node.count && node.refs[at] == refs.front(), "the key to erase is not in the index");
+  size_t kept = at;
+  for (; at < node.count && !refs.empty(); ++at) {
+    if (node.refs[at] == refs.front()) {
+      refs = refs.subspan(1);
+    } else {
+      node.heads[kept] = node.heads[at];
+      node.refs[kept++] = node.refs[at];
+    }
+  }
+  close_slots(node, kept, at - kept);
+  size_ -= at - kept;
+}
+
+void OrderedIndex::erase_from(Node& node, std::span<const Ref>& refs, uint64_t slots,
+                              const FenceKeys& fences) {
   if (node.is_leaf) {
-    const size_t at = slots;
-    ASSERT(at < node.count, "the key to erase is not in the index");
-    const Ref ref = node.refs[at];
-    close_slot(node, at);
-    return ref;
+    return erase_from_leaf(node, refs, slots);
   }
   Inner& here = *inner(&node);
   const size_t child = slots % kSlots;
-  const Ref ref = erase_from(*here.children[child], slots / kSlots, fences_of(here, child, fences));
-  --here.sizes[child];
+  const size_t size_before = size_;
+  erase_from(*here.children[child], refs, slots / kSlots, fences_of(here, child, fences));
+  here.sizes[child] -= static_cast<uint32_t>(size_before - size_);
   if (here.children[child]->count < kMergeBelow && here.count > 0) {
     merge_child(here, child, fences);
   }
-  return ref;
 }
 
 // Merges a small child with a neighbour, if the merged node would still have room for inserts.
@@ -358,7 +409,7 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const FenceKeys& fen
   } else {
     merge_inners(*inner(left), *inner(right), separator);
   }
-  close_slot(parent, first);
+  close_slots(parent, first, 1);
   std::memmove(parent.children + first + 1, parent.children + first + 2,
                (parent.count - first) * sizeof(Node*));
   parent.sizes[first] += parent.sizes[first + 1];

@@ -24,6 +24,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <span>
 #include <string_view>
 
 #include "state/slab.h"
@@ -83,9 +84,14 @@ class OrderedIndex {
   // REQUIRES: the key is not in the index.
   void insert(Ref ref, const SearchPath& path);
   void insert(Ref ref) { insert(ref, {}); }
-  // Removes the key and returns its entry. REQUIRES: the entry exists and has not been freed.
-  Ref erase(std::string_view key, const SearchPath& path);
-  Ref erase(std::string_view key) { return erase(key, {}); }
+  // REQUIRES: the entry is in the index, and has not been freed.
+  void erase(Ref ref, const SearchPath& path);
+  // Removes the key and returns its entry. REQUIRES: the same.
+  Ref erase(std::string_view key);
+  // These insert or remove many entries with one search for each leaf that they change. REQUIRES:
+  // the keys ascend, and each is fit for insert() or erase().
+  void insert_all(std::span<const Ref> refs);
+  void erase_all(std::span<const Ref> refs);
   // These load memory into the CPU cache ahead of a search. prefetch() loads the header of the root
   // node. prefetch_leaf() reads that header, so call it a little later. If the root is a leaf, it
   // loads the rest of the node.
@@ -175,7 +181,7 @@ class OrderedIndex {
   [[nodiscard]] static uint32_t size_of(const Node& node);
 
   static void open_slot(Node& node, size_t at, uint32_t head, Ref ref);
-  static void close_slot(Node& node, size_t at);
+  static void close_slots(Node& node, size_t at, size_t count);
   void set_prefix(Node& node, size_t prefix);
   [[nodiscard]] size_t common_prefix_of(const Node& node) const;
   [[nodiscard]] size_t prefix_of(const Node& node, const FenceKeys& fences) const;
@@ -189,12 +195,21 @@ class OrderedIndex {
   // Returns the slots of a current path to `key`, and makes all existing paths outdated.
   [[nodiscard]] uint64_t begin_change(std::string_view key, const SearchPath& path);
   void add_separator(Inner& node, size_t at, Ref separator);
-  Split insert_into(Node& node, Ref ref, uint64_t slots, const FenceKeys& fences);
+  // These change only the leaf that `slots` leads to. They remove the entries that they have
+  // handled, at least one, from the front of `refs`.
+  void insert_some(std::span<const Ref>& refs, uint64_t slots);
+  void erase_some(std::span<const Ref>& refs, uint64_t slots);
+
+  Split insert_into(Node& node, std::span<const Ref>& refs, uint64_t slots,
+                    const FenceKeys& fences);
+  Split insert_into_leaf(Leaf& node, std::span<const Ref>& refs, size_t at,
+                         const FenceKeys& fences);
   Split split_leaf(Leaf& left, bool at_end, const FenceKeys& fences);
   Split split_inner(Inner& left, bool at_end, const FenceKeys& fences);
   Ref make_separator(std::string_view left, std::string_view right);
 
-  Ref erase_from(Node& node, uint64_t slots, const FenceKeys& fences);
+  void erase_from(Node& node, std::span<const Ref>& refs, uint64_t slots, const FenceKeys& fences);
+  void erase_from_leaf(Node& node, std::span<const Ref>& refs, size_t at);
   void merge_child(Inner& parent, size_t child, const FenceKeys& fences);
   void merge_leaves(Leaf& left, Leaf& right);
   void merge_inners(Inner& left, Inner& right, Ref separator);

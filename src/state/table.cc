@@ -190,30 +190,56 @@ Table::Cursor Table::any_between(std::string_view begin, std::string_view end,
   return at_rank(first < behind ? first + mix64(random) % (behind - first) : size());
 }
 
-void Table::put(const LookupHint& place, const RecordParts& record) {
-  ASSERT(record.size() <= kRecordBytesMax, "the record exceeds the table's size limit");
-  record_steps_ += kChangeSteps + steps_for(place.key_.size() + record.size());
+Table::LookupHint Table::hint_of(std::string_view key, Ref found) const {
+  LookupHint place;
+  place.key_ = key;
+  place.hash_ = is_hashed(key) ? hash_.hash(key) : 0;
+  place.path_.found = found;
+  return place;
+}
+
+// Counts the cost of a change, and saves the old record for the snapshot and the journal.
+void Table::begin_change(const LookupHint& place, size_t record_bytes) {
+  ASSERT(record_bytes <= kRecordBytesMax, "the record exceeds the table's size limit");
+  record_steps_ += kChangeSteps + steps_for(place.key_.size() + record_bytes);
   if (freeze_ != nullptr) {
     keep_old(place);
   }
   if (journal_ != nullptr) {
-    journal_->add(place.key_, place.found() ? std::optional(this->record(place)) : std::nullopt);
-  }
-  if (place.found()) {
-    replace(place, record);
-  } else {
-    insert(place, record);
+    journal_->add(place.key_, place.found() ? std::optional(record(place)) : std::nullopt);
   }
 }
 
-void Table::insert(const LookupHint& place, const RecordParts& record) {
+void Table::put(const LookupHint& place, const RecordParts& record) {
+  begin_change(place, record.size());
+  if (place.found()) {
+    replace(place, record);
+  } else {
+    order_.insert(add_entry(place, record), place.path_);
+  }
+}
+
+void Table::insert_all(std::span<const Entry> entries) {
+  std::vector<Ref> refs;
+  refs.reserve(entries.size());
+  for (const auto& [key, record] : entries) {
+    ASSERT(refs.empty() || entries[refs.size() - 1].key < key, "the keys must ascend");
+    const LookupHint place = hint_of(key, Slab::kNone);
+    begin_change(place, record.size());
+    refs.push_back(add_entry(place, {record, {}}));
+  }
+  work_ += refs.size();
+  order_.insert_all(refs);
+}
+
+Ref Table::add_entry(const LookupHint& place, const RecordParts& record) {
   const Ref ref = entries_.make(place.key_, record);
   if (is_hashed(place.key_)) {
     hash_.insert(place.hash_, ref);
   }
-  order_.insert(ref, place.path_);
   digest_ += digest_of(place.key_, entries_.record(ref));
   bytes_ += place.key_.size() + record.size();
+  return ref;
 }
 
 void Table::replace(const LookupHint& place, const RecordParts& record) {
@@ -268,22 +294,31 @@ void Table::move_entry(const LookupHint& place, Ref target) {
 }
 
 void Table::erase(const LookupHint& place) {
-  ASSERT(place.found());
-  if (freeze_ != nullptr) {
-    keep_old(place);
+  remove_entry(place);
+  order_.erase(place.path_.found, place.path_);
+  entries_.free(place.path_.found);
+}
+
+void Table::erase_all(std::span<const Cursor> entries) {
+  std::vector<Ref> refs;
+  refs.reserve(entries.size());
+  for (const Cursor& entry : entries) {
+    remove_entry(hint_of(entry.key(), refs.emplace_back(entry.at_.ref())));
   }
-  const std::string_view old = entries_.record(place.path_.found);
-  if (journal_ != nullptr) {
-    journal_->add(place.key_, old);
+  order_.erase_all(refs);
+  for (const Ref ref : refs) {
+    entries_.free(ref);
   }
-  record_steps_ += kChangeSteps + steps_for(place.key_.size() + old.size());
+}
+
+void Table::remove_entry(const LookupHint& place) {
+  const std::string_view old = record(place);
+  begin_change(place, old.size());
   digest_ -= digest_of(place.key_, old);
   bytes_ -= place.key_.size() + old.size();
   if (is_hashed(place.key_)) {
     hash_.erase(place.hash_, place.path_.found);
   }
-  order_.erase(place.key_, place.path_);
-  entries_.free(place.path_.found);
 }
 
 bool Table::erase(std::string_view key) {

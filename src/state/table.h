@@ -27,6 +27,7 @@
 #include <deque>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -187,6 +188,15 @@ class Table {
   }
   [[nodiscard]] Cursor before(std::string_view key) const { return {*this, order_.before(key)}; }
 
+  // These change many entries, several times as fast as put() and erase() if the keys are close to
+  // each other. REQUIRES: the keys ascend strictly, and those to insert are not in the table.
+  struct Entry {
+    std::string_view key;
+    std::string_view record;
+  };
+  void insert_all(std::span<const Entry> entries);
+  void erase_all(std::span<const Cursor> entries);
+
   // The number of entries whose key is less than `key`.
   [[nodiscard]] size_t rank(std::string_view key) const {
     ++work_;
@@ -284,7 +294,11 @@ class Table {
     return key.empty() || key.front() != unhashed_;
   }
   void keep_old(const LookupHint& place);
-  void insert(const LookupHint& place, const RecordParts& record);
+  [[nodiscard]] LookupHint hint_of(std::string_view key, Ref found) const;
+  void begin_change(const LookupHint& place, size_t record_bytes);
+  // These two leave the ordered index to their caller, which must also free a removed entry.
+  [[nodiscard]] Ref add_entry(const LookupHint& place, const RecordParts& record);
+  void remove_entry(const LookupHint& place);
   void replace(const LookupHint& place, const RecordParts& record);
   void move_entry(const LookupHint& place, Ref target);
   [[nodiscard]] Status restore_header();

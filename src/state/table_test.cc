@@ -142,6 +142,53 @@ TEST(table, keys_that_were_chosen_to_collide_are_spread_over_the_buckets) {
   EXPECT_GT(buckets.size(), 800u);
 }
 
+void insert_many(Prng& prng, const KeyMaker& make_key, Table& table, Model& model) {
+  Model added;
+  for (uint64_t left = prng.below(3'000); left > 0; --left) {
+    if (const std::string key = make_key(prng); !model.contains(key)) {
+      added[key] = bytes_of(prng, prng.below(8));
+    }
+  }
+  std::vector<Table::Entry> entries;
+  for (const auto& [key, record] : added) {
+    entries.push_back({key, record});
+  }
+  table.insert_all(entries);
+  model.merge(added);
+}
+
+// Erases all or some of the entries in a random range.
+void erase_many(Prng& prng, Table& table, Model& model) {
+  const uint64_t one_in = 1 + prng.below(3);
+  std::vector<Table::Cursor> entries;
+  Table::Cursor at = table.at_rank(prng.below(table.size() / 2 + 1));
+  for (uint64_t left = prng.below(table.size() + 1); left > 0 && at.valid(); --left, at.next()) {
+    if (prng.below(one_in) == 0) {
+      entries.push_back(at);
+      model.erase(std::string(at.key()));
+    }
+  }
+  table.erase_all(entries);
+}
+
+TEST(table, bulk_changes_behave_like_a_map_and_are_hidden_from_a_snapshot) {
+  Prng prng(testing::seed(1));
+  for (const KeyMaker& make_key : key_makers()) {
+    Table table("kp\0s"[prng.below(4)]);
+    Model model;
+    for (int round = 0; round < 12; ++round) {
+      const std::string image = image_of(*table.freeze(), 4'096);
+      const std::unique_ptr<SnapshotSource> source = table.freeze();
+      insert_many(prng, make_key, table, model);
+      table.check_invariants();
+      erase_many(prng, table, model);
+      table.check_invariants();
+      expect_equal(table, model);
+      EXPECT_TRUE(image_of(*source, 4'096) == image);
+    }
+  }
+}
+
 TEST(table, behaves_like_a_map) {
   for (uint64_t seed = 1; seed <= 10; ++seed) {
     for (const KeyMaker& make_key : key_makers()) {
