@@ -150,7 +150,12 @@ void Client::on_error(std::string_view command, std::string_view text) {
 
 Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arguments) {
   const DispatchSpec& action = entry.row->action;
-  const ExecutionKind routing = action.routing;
+  ExecutionKind routing = action.routing;
+  // Without the option BLOCK, XREAD and XREADGROUP can share a batch with other commands.
+  if (routing == ExecutionKind::kBlocking && entry.command->group == "stream" &&
+      !redis::has_option(arguments, 1, "block")) {
+    routing = ExecutionKind::kPipeline;
+  }
   // A kPrefix or kConcurrent handler decides itself whether to wait for the commands in flight.
   if (routing == ExecutionKind::kPrefix || routing == ExecutionKind::kConcurrent) {
     return action.pipelined(*this, arguments);

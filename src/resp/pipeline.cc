@@ -95,7 +95,12 @@ void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t 
   if (next_.tickets.empty()) {
     next_.permitted_at = scope_.checked_at();
   }
+  const bool had_write = next_.writes;
   next_.add(command, arguments);
+  // XREADGROUP is first tried as a read, so that polling an idle stream does not fill the log.
+  if ((command.flags & kBlocking) != 0) {
+    next_.writes = had_write;
+  }
   next_.slot = slot;
   next_.tickets.push_back(ticket);
 }

@@ -437,27 +437,42 @@ void start_dbsize(Client& client, Arguments, ReplyTicket ticket) {
       });
 }
 
-// Implements FLUSHDB and FLUSHALL: deletes the keys of the databases from `db` up to `end`, in
-// batches. Keys that are added meanwhile may be deleted, too. The caller's rights are checked only
-// for the first batch; for the others, `caller` is null.
-void flush(const ReplyTarget& target, redis::DbIndex db, redis::DbIndex end, const Caller* caller) {
-  target.client().context().kv.delete_range(
-      {.keyspace = kv::keyspace_of(target.client().keyspace(), db), .is_flush = true},
+// One FLUSHDB or FLUSHALL. The databases are flushed concurrently, so they share log entries.
+struct FlushCall {
+  ReplyTarget target;
+  size_t databases_left;
+  Status failure = {};
+
+  void on_database_done(const Status& status) {
+    if (failure.ok()) {
+      failure = status;
+    }
+    if (--databases_left > 0) {
+      return;
+    }
+    if (!failure.ok()) {
+      return target.fail(failure);
+    }
+    target.finish([](ReplyWriter& reply) { reply.ok(); });
+  }
+};
+
+// Deletes the keys of a database in batches. Keys that are added meanwhile may be deleted, too. The
+// caller's rights are checked only for the first batch; for the others, `caller` is null.
+void flush(const std::shared_ptr<FlushCall>& call, redis::DbIndex db, const Caller* caller) {
+  Client& client = call->target.client();
+  client.context().kv.delete_range(
+      {.keyspace = kv::keyspace_of(client.keyspace(), db), .is_flush = true},
       {.session = state::kOwnSession, .caller = caller},
-      [target, db, end](const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
+      [call, db](const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
+        const ReplyTarget& target = call->target;
         if (removed.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
-          target.client().context().run_after(
-              Duration::millis(2), [target, db, end] { flush(target, db, end, nullptr); });
-          return;
-        }
-        if (!removed.ok()) {
-          return target.fail(removed.status());
-        }
-        const auto next = static_cast<redis::DbIndex>(removed->more ? db : db + 1);
-        if (next < end) {
-          flush(target, next, end, nullptr);
+          target.client().context().run_after(Duration::millis(2),
+                                              [call, db] { flush(call, db, nullptr); });
+        } else if (removed.ok() && removed->more) {
+          flush(call, db, nullptr);
         } else {
-          target.finish([](ReplyWriter& reply) { reply.ok(); });
+          call->on_database_done(removed.status());
         }
       });
 }
@@ -470,10 +485,13 @@ void start_flush(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (!is_valid || arguments.size() > 2) {
     return target.fail(kSyntaxError);
   }
-  if (kAllDatabases) {
-    flush(target, 0, redis::kDatabases, client.caller());
-  } else {
-    flush(target, client.scope().db(), client.scope().db() + 1, client.caller());
+  const auto call =
+      std::make_shared<FlushCall>(FlushCall{target, kAllDatabases ? redis::kDatabases : 1});
+  if (!kAllDatabases) {
+    return flush(call, client.scope().db(), client.caller());
+  }
+  for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
+    flush(call, db, client.caller());
   }
 }
 

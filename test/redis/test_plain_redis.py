@@ -39,6 +39,28 @@ def test_a_pipeline_of_redis_py_is_one_transaction(port):
     assert client.rename("user:1", "somebody") and client.delete("somebody", "cart:9") == 2
 
 
+def test_xreadgroup_and_flushall_need_few_log_entries(shared, port):
+    def entries_of(action):
+        def applied():
+            return next(row["applied"] for row in leader.status()["groups"] if row["id"] == 1)
+        leader = shared.leader()
+        before = applied()
+        action()
+        return applied() - before
+
+    client = redis.Redis(port=port, protocol=2)
+    client.xgroup_create("events", "group", mkstream=True)
+    pipe = client.pipeline(transaction=False)
+    for number in range(40):
+        client.xadd("events", {"number": number})
+        pipe.xreadgroup("group", "reader", {"events": ">"}, count=1)
+    assert 0 < entries_of(pipe.execute) < 10
+    assert client.xpending("events", "group")["pending"] == 40
+    assert entries_of(lambda: [client.xreadgroup("group", "reader", {"events": ">"})
+                               for _ in range(40)]) < 10
+    assert entries_of(client.flushall) < 10
+
+
 @pytest.mark.soak
 def test_django_caches_many_keys_at_once(port):
     import django  # only the soak installs it
