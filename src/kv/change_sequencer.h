@@ -61,8 +61,8 @@ class ChangeSequencer {
   }
   // Records a change of an internal record (a "row"), such as an element of a collection. Advances
   // the revision but adds nothing to the history, because watchers only receive changes of keys.
-  void note_row() {
-    ++revision_;
+  void note_rows(uint64_t count) {
+    revision_ = revision_ + count;
     if (!is_speculating_) {
       history_.skip_to(revision_);
     }

@@ -187,18 +187,35 @@ Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
   return Status::success();
 }
 
+namespace {
+
+// Copies the names of the first few keys from `begin` on, in descending order, and prefetches their
+// hash buckets. A removal invalidates every cursor, so this saves a search for each key.
+void read_ahead(const Table& table, const TableKey& begin, std::vector<std::string>& names) {
+  constexpr size_t kNamesMax = 16;
+  for (Table::Cursor at = table.at_or_after(begin.view());
+       names.size() < kNamesMax && at.valid() && at.key().starts_with(begin.prefix()); at.next()) {
+    (void)table.prefetch(at.key());
+    names.emplace_back(at.key().substr(begin.prefix().size()));
+  }
+  std::ranges::reverse(names);
+}
+
+}  // namespace
+
 Answer KeyCommandExecutor::run(const DeleteRange& command, const ApplyContext& context) {
   const uint64_t max = bounded(command.limit, limits::kBatchItemsMax);
   const TableKey begin(command.keyspace, RecordKind::kKey, command.range.begin);
   DeleteResult removed;
-  for (uint64_t passed = 0;; ++passed) {
-    // Seek again for each key, because a removal invalidates the cursor. The lookup removes a key
-    // that has expired, and such a key does not count as deleted.
-    const Table::Cursor first = keys_.table().at_or_after(begin.view());
-    if (!first.valid() || !first.key().starts_with(begin.prefix())) {
+  std::vector<std::string> names;
+  for (uint64_t passed = 0;; ++passed, names.pop_back()) {
+    if (names.empty()) {
+      read_ahead(keys_.table(), begin, names);
+    }
+    if (names.empty()) {
       break;
     }
-    const std::string name(first.key().substr(begin.prefix().size()));
+    const std::string& name = names.back();
     if (!command.range.end.empty() && name >= command.range.end) {
       break;
     }
@@ -207,6 +224,7 @@ Answer KeyCommandExecutor::run(const DeleteRange& command, const ApplyContext& c
       break;
     }
     keys_.charge_bulk_removal();
+    // The lookup removes a key that has expired, and such a key does not count as deleted.
     KeyHandle handle(command.keyspace, name);
     find_item(handle, context);
     if (handle.item.found()) {

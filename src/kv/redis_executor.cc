@@ -616,14 +616,27 @@ void RedisStore::expire(redis::DbKey at, Stamp expires) {
 }
 
 void RedisStore::put_row(const Table::LookupHint& place, std::string_view value) {
-  part_.log_.note_row();
+  part_.log_.note_rows(1);
   written_bytes_ += value.size();
   part_.rows_.put(place, part_.copied_.assign(value));
 }
 
 void RedisStore::erase_row(const Table::LookupHint& place) {
-  part_.log_.note_row();
+  part_.log_.note_rows(1);
   part_.rows_.erase(place);
+}
+
+void RedisStore::insert_rows(std::span<const Table::Entry> rows) {
+  part_.log_.note_rows(rows.size());
+  for (const Table::Entry& row : rows) {
+    written_bytes_ += row.record.size();
+  }
+  part_.rows_.insert_all(rows);
+}
+
+void RedisStore::erase_rows(std::span<const Table::Cursor> rows) {
+  part_.log_.note_rows(rows.size());
+  part_.rows_.erase_all(rows);
 }
 
 void RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {

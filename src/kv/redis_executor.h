@@ -77,7 +77,7 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   [[nodiscard]] Stamp next_due() const;
   [[nodiscard]] bool is_eviction_due() const;
   // Chooses the next background command that the leader should propose, if any. `sweep_items`
-  // limits how many elements of deleted collections one SweepDeleted command erases.
+  // limits the steps of one SweepDeleted command (see RedisRows::sweep()).
   [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heard,
                                         uint64_t sweep_items) const;
 
@@ -170,6 +170,8 @@ class RedisStore final : public redis::Store {
   void expire(redis::DbKey at, Stamp expires) override;
   void put_row(const Table::LookupHint& place, std::string_view value) override;
   void erase_row(const Table::LookupHint& place) override;
+  void insert_rows(std::span<const Table::Entry> rows) override;
+  void erase_rows(std::span<const Table::Cursor> rows) override;
   void emit(std::string_view channel, std::string_view message, bool is_sharded) override;
   void add_unacked_pop(redis::DbIndex db, std::string_view command) override;
   void begin() override;

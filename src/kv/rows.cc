@@ -17,6 +17,8 @@ constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kCleanupTask
 // Deleting a collection erases this many of its records at once. The rest are erased in the
 // background.
 constexpr uint64_t kRowsErasedAtOnce = 16;
+// With fewer rows for each step, the log entry of a sweep would cost more than its work.
+constexpr uint64_t kRowsPerSweepStep = 16;
 // A blocking pop, such as BLPOP, has an id by which it is acknowledged (see UnackedPop). The id is
 // a connection id of this many bytes, followed by the pop's number.
 constexpr size_t kConnectionBytes = 16;
@@ -64,10 +66,30 @@ void RedisRows::put(const Table::LookupHint& place, std::string_view record) {
 }
 
 void RedisRows::erase(const Table::LookupHint& place) {
-  const bool is_valid = derive(place.key(), table_.record(place), -1);
-  ASSERT(is_valid);
-  change_cost_.charge_erase(place.key().size(), table_.record(place).size());
+  note_erased(place.key(), table_.record(place));
   table_.erase(place);
+}
+
+void RedisRows::insert_all(std::span<const Table::Entry> rows) {
+  for (const auto& [key, record] : rows) {
+    const bool is_valid = derive(key, record, 1);
+    ASSERT(is_valid);
+    change_cost_.charge_insert(key.size(), record.size());
+  }
+  table_.insert_all(rows);
+}
+
+void RedisRows::erase_all(std::span<const Table::Cursor> rows) {
+  for (const Table::Cursor& row : rows) {
+    note_erased(row.key(), row.record());
+  }
+  table_.erase_all(rows);
+}
+
+void RedisRows::note_erased(std::string_view key, std::string_view record) {
+  const bool is_valid = derive(key, record, -1);
+  ASSERT(is_valid);
+  change_cost_.charge_erase(key.size(), record.size());
 }
 
 bool RedisRows::derive(std::string_view key, std::string_view record, int64_t sign) {
@@ -139,23 +161,30 @@ void RedisRows::drop_meta_rows(KeyspaceId keyspace) {
 }
 
 void RedisRows::drop_prefix(const std::string& prefix, uint64_t at_once) {
-  if (!erase_rows(prefix, at_once)) {
+  if (!erase_rows(prefix, 1, at_once)) {
     put(kGarbage + prefix, {});
   }
 }
 
-bool RedisRows::erase_rows(std::string_view prefix, uint64_t& left) {
-  for (std::string key;;) {
-    const Table::Cursor first = table_.at_or_after(prefix);
-    if (!first.valid() || !first.key().starts_with(prefix)) {
-      return true;
+bool RedisRows::erase_rows(std::string_view prefix, uint64_t rows_per_step, uint64_t& left) {
+  // A batch stays in the CPU cache until it is erased.
+  constexpr uint64_t kBatchStepsMax = 16;
+  std::vector<Table::Cursor> batch;
+  for (;; batch.clear()) {
+    Table::Cursor at = table_.at_or_after(prefix);
+    const auto has_more = [&] { return at.valid() && at.key().starts_with(prefix); };
+    uint64_t bytes = 0;
+    const auto steps = [&] { return batch.size() / rows_per_step + bytes / 8'192; };
+    for (; has_more() && steps() < std::min(left, kBatchStepsMax); at.next()) {
+      batch.push_back(at);
+      bytes += at.key().size() + at.record().size();
     }
-    if (left == 0) {
-      return false;
+    const bool is_done = !has_more();
+    erase_all(batch);
+    left -= std::min(left, steps());
+    if (is_done || left == 0) {
+      return is_done;
     }
-    // `left` is the remaining work budget. Erasing a row costs one step, plus one per 8 KiB.
-    left -= std::min<uint64_t>(left, 1 + (first.key().size() + first.record().size()) / 8'192);
-    erase(key.assign(first.key()));
   }
 }
 
@@ -163,7 +192,7 @@ uint64_t RedisRows::sweep(uint64_t max) {
   uint64_t left = max;
   while (garbage_ > 0 && left > 0) {
     const std::string key(table_.at_or_after(kGarbage).key());
-    if (erase_rows(std::string_view(key).substr(2), left)) {
+    if (erase_rows(std::string_view(key).substr(2), kRowsPerSweepStep, left)) {
       erase(key);
       if (left > 0) {
         --left;

@@ -28,6 +28,7 @@
 #include <map>
 #include <optional>
 #include <set>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -122,12 +123,14 @@ class RedisRows {
 
   void put(const Table::LookupHint& place, std::string_view record);
   void erase(const Table::LookupHint& place);
+  void insert_all(std::span<const Table::Entry> rows);
+  void erase_all(std::span<const Table::Cursor> rows);
   // Erases the rows (elements) of a deleted collection. It only erases a few at once, and marks the
   // rest as garbage for sweep().
   void drop(const redis::CollectionHeader& head);
   void drop_meta_rows(KeyspaceId keyspace);
   // Erases leftover elements of deleted collections, for at most `max` steps of work: one per
-  // element, plus one per 8 KiB. Returns the number of steps taken.
+  // 16 rows, plus one per 8 KiB. Returns the number of steps taken.
   [[nodiscard]] uint64_t sweep(uint64_t max);
   // Records a blocking pop, so that it can be undone if the client never receives the element.
   // Replaces any earlier such record of the same connection.
@@ -164,10 +167,11 @@ class RedisRows {
  private:
   void put(std::string_view key, std::string_view record) { put(table_.locate(key), record); }
   void erase(std::string_view key) { erase(table_.locate(key)); }
+  void note_erased(std::string_view key, std::string_view record);
   void drop_prefix(const std::string& prefix, uint64_t at_once);
-  // Erases rows with the prefix until the work budget `left` is used up. A row costs one step, plus
-  // one per 8 KiB. Returns true if no row with the prefix remains.
-  [[nodiscard]] bool erase_rows(std::string_view prefix, uint64_t& left);
+  // Erases rows with the prefix until `left` steps are used up. Every `rows_per_step` rows cost a
+  // step, and so do every 8 KiB. Returns true if no row with the prefix remains.
+  [[nodiscard]] bool erase_rows(std::string_view prefix, uint64_t rows_per_step, uint64_t& left);
 
   Table& table_;
   const ChangeSequencer& log_;

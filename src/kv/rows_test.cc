@@ -31,14 +31,14 @@ class RedisRowsTest : public ::testing::Test {
 
 TEST_F(RedisRowsTest, a_small_collection_is_deleted_at_once_and_a_large_one_incrementally) {
   fill(1, 16);
-  fill(2, 30);
+  fill(2, 15 * 16);
   rows.drop({.id = 1});
   EXPECT_FALSE(rows.has_garbage());
   rows.drop({.id = 2});
   EXPECT_TRUE(rows.has_garbage());
   rows.check_invariants();
   EXPECT_EQ(rows.sweep(10), 10u);
-  EXPECT_EQ(rows.sweep(10), 5u);  // four rows and the garbage record itself
+  EXPECT_EQ(rows.sweep(10), 5u);  // four steps for rows, and the garbage record itself
   EXPECT_FALSE(rows.has_garbage());
   EXPECT_EQ(table.size(), 0u);
 }

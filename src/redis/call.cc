@@ -535,10 +535,11 @@ void Call::copy(DbKey source, DbKey target) {
   }
   Collection from(*this, source, key.type);
   Collection to(*this, target, key.type, Collection::kReplace);
-  const CollectionRows rows = to.rows("");
+  RowLoader rows(to.rows(""));
   for (CollectionRows::Cursor at = from.rows("").first(); at.valid(); at.next()) {
-    rows.put(at.name(), at.value());
+    rows.add({at.name()}, at.value());
   }
+  rows.flush();
   to.count = from.count;
   to.fields = from.fields;
   to.expires = from.expires;

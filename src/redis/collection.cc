@@ -17,6 +17,11 @@ namespace {
 constexpr size_t kRowNameBytesMax = limits::kRedisMemberBytesMax + 64;
 // The approximate memory of a row in addition to its name and value.
 constexpr uint64_t kRowOverheadBytes = 16;
+// The limits of a batch of row changes, during which a command cannot yield.
+constexpr size_t kBatchRowsMax = 256;
+constexpr size_t kBatchBytesMax = 64 * 1024;
+// A RowLoader sorts at most this much at a time. More rows need more searches.
+constexpr size_t kSortedBytesMax = 4 * 1024 * 1024;
 
 // Returns the first key after all keys with this prefix. REQUIRES: not all bytes are 0xff.
 std::string behind(std::string prefix) {
@@ -201,15 +206,20 @@ std::optional<std::string_view> CollectionRows::find(std::string_view name) cons
   return table().find(key_of(name));
 }
 
-bool CollectionRows::put(std::string_view name, std::string_view value) const {
-  Call::require(tag_.size() + name.size() <= kRowNameBytesMax,
+// Checks the limits of a row, and gives the collection an id if this is its first row.
+void CollectionRows::prepare_write(size_t name_bytes, size_t value_bytes) const {
+  Call::require(tag_.size() + name_bytes <= kRowNameBytesMax,
                 "TOOLARGE a member or a name has at most 1 MiB");
-  Call::require(value.size() <= limits::kValueBytesMax, "TOOLARGE an element has at most 8 MiB");
-  Store& store = call_->store();
+  Call::require(value_bytes <= limits::kValueBytesMax, "TOOLARGE an element has at most 8 MiB");
+  const Store& store = call_->store();
   if (owner_ != nullptr && owner_->id_ == 0) {
     owner_->id_ = store.revision() + 1;  // the revision of this write, so the id is unique
     owner_->prefix_ = rows_prefix(owner_->id_);
   }
+}
+
+bool CollectionRows::put(std::string_view name, std::string_view value) const {
+  prepare_write(name.size(), value.size());
   const std::string key = key_of(name);
   const state::Table::LookupHint place = table().locate(key);
   if (owner_ != nullptr) {
@@ -217,7 +227,7 @@ bool CollectionRows::put(std::string_view name, std::string_view value) const {
     owner_->bytes_ += place.found() ? -table().record(place).size()
                                     : tag_.size() + name.size() + kRowOverheadBytes;
   }
-  store.put_row(place, value);
+  call_->store().put_row(place, value);
   call_->charge_changes();
   return !place.found();
 }
@@ -235,6 +245,43 @@ bool CollectionRows::erase(std::string_view name) const {
   call_->store().erase_row(place);
   call_->charge_changes();
   return true;
+}
+
+void CollectionRows::erase_chosen(std::string_view first, const Choose& choose) const {
+  const std::string prefix = key_of({});
+  std::vector<state::Table::Cursor> batch;
+  for (std::string resume = key_of(first); !resume.empty(); batch.clear()) {
+    call_->maybe_yield(steps_to_seek(resume.size()));
+    state::Table::Cursor at = table().at_or_after(std::exchange(resume, {}));
+    size_t visits = 0;
+    size_t bytes = 0;
+    for (; at.valid() && at.key().starts_with(prefix); at.next(), ++visits) {
+      if (visits == kBatchRowsMax || bytes >= kBatchBytesMax) {
+        resume = at.key();
+        break;
+      }
+      const std::string_view name = at.key().substr(prefix.size());
+      const std::string_view value = at.record();
+      const Choice choice = choose(name, value);
+      if (choice == Choice::kStop) {
+        break;
+      }
+      bytes += name.size() + value.size();
+      if (choice == Choice::kErase) {
+        batch.push_back(at);
+        owner_->bytes_ -= tag_.size() + name.size() + value.size() + kRowOverheadBytes;
+      }
+    }
+    if (!batch.empty()) {
+      call_->store().erase_rows(batch);
+      call_->charge_changes();
+    }
+    call_->maybe_yield(2 * visits + bytes / 256);
+  }
+}
+
+void CollectionRows::clear() const {
+  erase_chosen({}, [](std::string_view, std::string_view) { return Choice::kErase; });
 }
 
 uint64_t CollectionRows::rank(std::string_view name) const {
@@ -310,9 +357,10 @@ void CollectionRows::Cursor::move_to(uint64_t rank) {
 }
 
 void CollectionRows::Cursor::load_row() {
-  is_valid_ = at_.valid() && at_.key().starts_with(std::string_view(key_).substr(0, prefix_));
+  const std::string_view key = at_.valid() ? at_.key() : std::string_view();
+  is_valid_ = key.starts_with({key_.data(), prefix_});
   if (is_valid_) {
-    key_.assign(at_.key());
+    key_.assign(key);
     if (key_.size() > charged_bytes_) {
       call_->allocate(key_.size() - std::exchange(charged_bytes_, key_.size()));
     }
@@ -362,6 +410,73 @@ void CollectionRows::Cursor::previous() {
     at_ = view.table().before(key_);
   }
   load_row();
+}
+
+// ---- many rows ----------------------------------------------------------------------------------
+
+void RowLoader::add(RowBuffer::NameParts name, std::string_view value) {
+  size_t name_bytes = 0;
+  for (const std::string_view part : name) {
+    name_bytes += part.size();
+  }
+  rows_.prepare_write(name_bytes, value.size());
+  rows_.call_->maybe_yield_for(name_bytes);
+  rows_.owner_->bytes_ += rows_.tag_.size() + name_bytes + value.size() + kRowOverheadBytes;
+  const bool is_first = prefix_.empty();
+  if (is_first) {
+    prefix_ = rows_.key_of({});
+  }
+  buffer_.add(prefix_, name, value);
+  // The first row is written at once, so that no other collection can get the same id.
+  if (is_first || (buffer_.is_sorted() && buffer_.size() == kBatchRowsMax) ||
+      buffer_.bytes() >= kSortedBytesMax) {
+    flush();
+  }
+}
+
+void RowLoader::flush() {
+  Call& call = *rows_.call_;
+  buffer_.sort(call);
+  std::vector<state::Table::Entry> batch;
+  batch.reserve(std::min(buffer_.size(), kBatchRowsMax));
+  size_t bytes = 0;
+  for (size_t at = 0; at < buffer_.size(); ++at) {
+    const state::Table::Entry& row = batch.emplace_back(buffer_[at]);
+    bytes += row.key.size() + row.record.size();
+    if (batch.size() == kBatchRowsMax || bytes >= kBatchBytesMax || at + 1 == buffer_.size()) {
+      call.store().insert_rows(batch);
+      call.charge_changes();
+      batch.clear();
+      bytes = 0;
+    }
+  }
+  buffer_.clear();
+}
+
+std::optional<std::string_view> AscendingLookup::find(const CollectionRows& rows,
+                                                      std::string_view name) {
+  if (!may_step_) {
+    return rows.find(name);
+  }
+  if (at_ == nullptr) {
+    at_ = std::make_unique<CollectionRows::Cursor>(rows.at_or_after(name));
+  }
+  rows.call_->maybe_yield_for(name.size());
+  for (uint64_t steps = 0; at_->valid(); ++steps) {
+    const int order = at_->name().compare(name);
+    if (order == 0) {
+      return at_->value();
+    }
+    if (order > 0) {
+      break;
+    }
+    if (steps < kStepsMax) {
+      at_->next();
+    } else {
+      *at_ = rows.at_or_after(name);
+    }
+  }
+  return std::nullopt;
 }
 
 }  // namespace quorate::redis

@@ -16,9 +16,11 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 
 #include "redis/call.h"
 #include "redis/compact.h"
+#include "redis/row_buffer.h"
 #include "state/table.h"
 
 namespace quorate::redis {
@@ -51,6 +53,13 @@ class CollectionRows {
   bool put(std::string_view name, std::string_view value) const;
   // Returns true if the row existed.
   bool erase(std::string_view name) const;
+  // Visits the rows from `first` on, and erases those that `choose` selects. For many rows, this is
+  // several times as fast as erase(). `choose` must not change the store. REQUIRES: these are
+  // stored rows of a collection.
+  enum class Choice : uint8_t { kKeep, kErase, kStop };
+  using Choose = std::function<Choice(std::string_view name, std::string_view value)>;
+  void erase_chosen(std::string_view first, const Choose& choose) const;
+  void clear() const;
   // rank() returns the number of rows that sort before `name`, and size() the number of all rows.
   // Neither is cached: both search the table.
   [[nodiscard]] uint64_t rank(std::string_view name) const;
@@ -105,15 +114,58 @@ class CollectionRows {
   [[nodiscard]] Decoded decoded() const;
 
  private:
+  friend class AscendingLookup;
   friend class Collection;
+  friend class RowLoader;
   CollectionRows(Call& call, Collection& owner, std::string_view tag)
       : call_(&call), owner_(&owner), tag_(tag) {}
+  void prepare_write(size_t name_bytes, size_t value_bytes) const;
   [[nodiscard]] std::string key_of(std::string_view name) const;
   [[nodiscard]] const state::Table& table() const { return call_->session.view.table(); }
 
   Call* call_;
   Collection* owner_ = nullptr;
   std::string tag_;  // for metadata rows: the whole prefix
+};
+
+// True if erase_chosen() visits all rows in less time than erase() needs for `erased` of them.
+[[nodiscard]] constexpr bool is_worth_a_scan(uint64_t erased, uint64_t rows) {
+  return erased >= rows / 4;
+}
+
+// Adds many new rows to a collection, several times as fast as CollectionRows::put(). It buffers
+// them, and inserts them in sorted batches. A row is only certain to be stored after flush().
+class RowLoader {
+ public:
+  explicit RowLoader(CollectionRows rows) : rows_(std::move(rows)) {}
+
+  // REQUIRES: the collection has no such row.
+  void add(RowBuffer::NameParts name, std::string_view value);
+  void flush();
+
+ private:
+  const CollectionRows rows_;
+  std::string prefix_;  // empty until the first row
+  RowBuffer buffer_;
+};
+
+// Looks up ascending names, as an intersection does. If it will be asked for a large share of the
+// rows, it steps from one to the next instead of searching for each.
+class AscendingLookup {
+ public:
+  AscendingLookup() = default;
+  AscendingLookup(uint64_t names, uint64_t rows)
+      : may_step_(rows > compact::kCountMax && rows / kStepsMax <= names) {}
+
+  // Like rows.find(). REQUIRES: each call has the same `rows`, which do not change.
+  [[nodiscard]] std::optional<std::string_view> find(const CollectionRows& rows,
+                                                     std::string_view name);
+
+ private:
+  static constexpr uint64_t kStepsMax = 4;  // as expensive as a search
+
+  bool may_step_ = false;
+  std::unique_ptr<CollectionRows::Cursor> at_;
 };
 
 class Collection {
@@ -161,6 +213,7 @@ class Collection {
 
  private:
   friend class CollectionRows;
+  friend class RowLoader;
   // save() calls this hook before writing the head. A subclass overrides the hook to encode its own
   // member variables into `fields`.
   virtual void encode_fields() {}

@@ -17,6 +17,10 @@ constexpr uint64_t kPackedCountMax = 128;
 // bytes in RESP, so a larger count would exceed the size limit of a reply.
 constexpr uint64_t kRandomCountMax = limits::kRedisReplyBytesMax / 6;
 
+void append_member_hash(std::string_view member, std::string& out) {
+  append_big_endian(hash64(member), out, sizeof(uint32_t));
+}
+
 }  // namespace
 
 std::string member_row(std::string_view member) {
@@ -27,7 +31,7 @@ std::string member_row(std::string_view member) {
 }
 
 void append_member_row(std::string_view member, std::string& out) {
-  append_big_endian(hash64(member), out, sizeof(uint32_t));
+  append_member_hash(member, out);
   out.append(member);
 }
 
@@ -56,20 +60,26 @@ void MemberCollection::put(std::string_view member, std::string_view score,
   if (old.has_value()) {
     erase(member, *old);
   }
-  ++count;
-  if (!has_rows()) {
-    forget_decoded_rows();
-    if (count <= compact::kCountMax &&
-        fields.size() + member.size() + score.size() < compact::kBytesMax) {
-      call().maybe_yield(2 + count / 8);
-      return compact::insert(fields, member, score);
-    }
-    const std::string encoded = std::exchange(fields, {});
-    for (compact::MemberIterator at(encoded, score_bytes()); at.next();) {
-      put_rows(at.member(), at.score());
-    }
+  if (has_rows()) {
+    ++count;
+    put_rows(member, score);
+  } else if (!try_add_compact(member, score)) {
+    MemberLoader loader(*this);
+    loader.add(member, score);
+    loader.flush();
   }
-  put_rows(member, score);
+}
+
+bool MemberCollection::try_add_compact(std::string_view member, std::string_view score) {
+  if (has_rows() || count >= compact::kCountMax ||
+      fields.size() + member.size() + score.size() >= compact::kBytesMax) {
+    return false;
+  }
+  ++count;
+  forget_decoded_rows();
+  call().maybe_yield(2 + count / 8);
+  compact::insert(fields, member, score);
+  return true;
 }
 
 void MemberCollection::put_rows(std::string_view member, std::string_view score) const {
@@ -90,6 +100,35 @@ void MemberCollection::erase(std::string_view member, std::string_view score) {
     forget_decoded_rows();
   }
   --count;
+}
+
+void MemberLoader::add(std::string_view member, std::string_view score) {
+  if (set_.try_add_compact(member, score)) {
+    return;
+  }
+  if (!set_.has_rows()) {
+    set_.forget_decoded_rows();
+    const std::string encoded = std::exchange(set_.fields, {});
+    for (compact::MemberIterator at(encoded, set_.score_bytes()); at.next();) {
+      add_rows(at.member(), at.score());
+    }
+  }
+  ++set_.count;
+  add_rows(member, score);
+}
+
+void MemberLoader::add_rows(std::string_view member, std::string_view score) {
+  std::string hash;
+  append_member_hash(member, hash);
+  members_.add({hash, member}, score);
+  if (!score.empty()) {
+    order_.add({score, member}, {});
+  }
+}
+
+void MemberLoader::flush() {
+  members_.flush();
+  order_.flush();
 }
 
 GlobPattern::GlobPattern(Call& call, std::string_view text) : call_(&call), bytes_(text.size()) {

@@ -49,10 +49,30 @@ class MemberCollection : public Collection {
   const CollectionRows order = rows(kOrderTag);
 
  private:
+  friend class MemberLoader;
+  // Returns false if the set is not compact, or would become too large for that.
+  [[nodiscard]] bool try_add_compact(std::string_view member, std::string_view score);
   void put_rows(std::string_view member, std::string_view score) const;
   // Returns an iterator over a small set that is stored in one value (compact.h). Reading all of
   // its members counts against the command's work limit.
   [[nodiscard]] compact::MemberIterator scan() const;
+};
+
+// Adds many new members to a set or sorted set, which must not be used otherwise until flush().
+class MemberLoader {
+ public:
+  explicit MemberLoader(MemberCollection& set) : set_(set) {}
+
+  // REQUIRES: the set does not have this member.
+  void add(std::string_view member, std::string_view score);
+  void flush();
+
+ private:
+  void add_rows(std::string_view member, std::string_view score);
+
+  MemberCollection& set_;
+  RowLoader members_{set_.members};
+  RowLoader order_{set_.order};
 };
 
 // A client's glob pattern. Compiling and matching count against the command's work limit

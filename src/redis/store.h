@@ -169,6 +169,9 @@ class Store : public StoreView {
   virtual void put_row(const state::Table::LookupHint& place, std::string_view value) = 0;
   // REQUIRES: the row exists.
   virtual void erase_row(const state::Table::LookupHint& place) = 0;
+  // These change many rows at once; see Table::insert_all().
+  virtual void insert_rows(std::span<const state::Table::Entry> rows) = 0;
+  virtual void erase_rows(std::span<const state::Table::Cursor> rows) = 0;
   // Publishes a message to the subscribers on all nodes.
   virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
   // Keeps a blocking pop from losing elements. `command` is an encoded command that puts the popped

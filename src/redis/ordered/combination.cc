@@ -5,9 +5,8 @@
 #include <bit>
 #include <deque>
 #include <functional>
-#include <map>
 #include <optional>
-#include <set>
+#include <queue>
 #include <span>
 #include <utility>
 #include <vector>
@@ -41,8 +40,9 @@ class SetOperation {
     Score weight = Score::of(1);
     // For a small set, the decoded rows that find() has not passed yet. Its Collection owns them.
     std::optional<std::span<const compact::DecodedRows::Row>> unread = {};
+    AscendingLookup lookup = {};
 
-    // Like members.find(), with the same charge to the budget. REQUIRES: the names ascend.
+    // Like members.find(). REQUIRES: the names ascend.
     [[nodiscard]] std::optional<std::string_view> find(Call& call, std::string_view name);
 
     // Returns a member's score times the weight. `value` is the encoded score. It is empty for a
@@ -140,7 +140,8 @@ size_t SetOperation::read_option(size_t at) {
 void SetOperation::merge(const Emit& emit) const {
   std::vector<CollectionRows::Cursor> cursors;
   cursors.reserve(sources_.size());  // `heads` points into the cursors
-  std::set<std::pair<std::string_view, size_t>> heads;
+  using Head = std::pair<std::string_view, size_t>;
+  std::priority_queue<Head, std::vector<Head>, std::greater<>> heads;
   const auto add_head = [&](size_t index) {
     if (const CollectionRows::Cursor& at = cursors[index]; at.valid()) {
       call_.maybe_yield(std::bit_width(heads.size() + 1) * (1 + at.name().size() / 256));
@@ -154,14 +155,15 @@ void SetOperation::merge(const Emit& emit) const {
   std::optional<Score> total;
   std::string row;
   while (!heads.empty()) {
-    const size_t index = heads.extract(heads.begin()).value().second;
+    const size_t index = heads.top().second;
+    heads.pop();
     CollectionRows::Cursor& at = cursors[index];
     row = at.name();
     const Score score = or_zero(sources_[index].weighted(at.value()));
     total = total.has_value() ? aggregated(*total, score) : score;
     at.next();
     add_head(index);
-    if (heads.empty() || heads.begin()->first != row) {
+    if (heads.empty() || heads.top().first != row) {
       emit({member_of(row), *std::exchange(total, std::nullopt)});
     }
   }
@@ -174,7 +176,7 @@ std::optional<std::string_view> SetOperation::WeightedInput::find(Call& call,
   } else if (const CollectionRows::Decoded small = members.decoded()) {
     unread = small->rows();
   } else {
-    return members.find(name);
+    return lookup.find(members, name);
   }
   while (!unread->empty() && unread->front().name <= name) {
     const compact::DecodedRows::Row row = unread->front();
@@ -202,6 +204,9 @@ void SetOperation::prefetch_after(size_t source) const {
 }
 
 void SetOperation::filter(const Emit& emit) {
+  for (WeightedInput& source : sources_) {
+    source.lookup = AscendingLookup(sources_.front().count, source.count);
+  }
   for (CollectionRows::Cursor at = sources_.front().members.first(); at.valid(); at.next()) {
     Score total = or_zero(sources_.front().weighted(at.value()));
     bool stays = true;
@@ -220,22 +225,25 @@ void SetOperation::filter(const Emit& emit) {
 }
 
 void SetOperation::write_sorted() {
-  // The map's key is the encoded score followed by the member, which gives the order of the reply.
-  // The exact score is kept as the value, because the encoding turns -0 into 0.
-  std::map<std::string, Score> sorted;
+  // A row's name is the encoded score followed by the member, which gives the order of the reply.
+  // Its value is the text of the exact score, because the encoding turns -0 into 0.
+  constexpr size_t kBytesPerRow = 96;
+  RowBuffer sorted;
   size_t bytes = 0;
   search([&](ScoredMember scored) {
-    constexpr size_t kMapNodeBytes = 96;
-    bytes += sorted.emplace(scored.row(), scored.score).first->first.size();
+    sorted.add({}, {scored.score.bytes(), scored.member},
+               with_scores_ ? scored.score.text() : std::string());
+    bytes += Score::kBytes + scored.member.size();
     call_.require_reply_room(bytes);
-    call_.allocate(kMapNodeBytes + scored.member.size());
-    call_.maybe_yield(12);
+    call_.allocate(kBytesPerRow + scored.member.size());
+    call_.maybe_yield(4);
     return true;
   });
+  sorted.sort(call_);
   const MemberReplyWriter list(call_.reply, sorted.size(), with_scores_);
-  for (; !sorted.empty(); sorted.erase(sorted.begin())) {
-    const auto& [row, score] = *sorted.begin();
-    list.write({ScoredMember::of_row(row).member, score});
+  for (size_t at = 0; at < sorted.size(); ++at) {
+    const auto [row, score] = sorted[at];
+    list.write(row.substr(Score::kBytes), score);
     call_.maybe_yield_for(row.size());
   }
 }
@@ -250,10 +258,12 @@ void SetOperation::run() {
     return write_sorted();
   }
   SortedSet result(call_, call_[1], Collection::kReplace);
+  MemberLoader loader(result);
   search([&](ScoredMember scored) {
-    result.put(scored);
+    loader.add(scored.member, scored.score.bytes());
     return true;
   });
+  loader.flush();
   store_result(call_, result, call_.command.name);
 }
 

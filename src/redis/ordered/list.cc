@@ -242,6 +242,27 @@ void List::pop(SequenceSide end, uint64_t max, const Visit& visit) {
   }
 }
 
+void List::trim(SequenceSide end, uint64_t removed) {
+  const uint64_t kept = count - removed;
+  if (removed > block_at(end).count + kBlockCountMax) {
+    count -= std::exchange(block_at(end), {}).count;
+    std::string first_row;
+    if (end == SequenceSide::kLast && kept > ends_[0].count) {
+      uint64_t last_kept = kept - 1;
+      first_row = name_at(position_of(*seek(last_kept).row()) + 1);
+    }
+    rows_.erase_chosen(first_row, [&](std::string_view name, std::string_view) {
+      const auto elements = static_cast<uint8_t>(name.back());
+      if (count - elements < kept) {
+        return CollectionRows::Choice::kStop;
+      }
+      count -= elements;
+      return CollectionRows::Choice::kErase;
+    });
+  }
+  pop(end, count - kept, [](std::string_view) {});
+}
+
 // Pops one element from the first or last block by editing its encoded bytes in place. This is the
 // fast path for the usual pop of a job queue.
 void List::pop_from_head(EndBlock& block, SequenceSide end, const Visit& visit) {

@@ -42,6 +42,8 @@ class List final : public Collection {
   void push(SequenceSide end, std::string_view element);
   // Removes up to `max` elements from one end, and passes each to `visit` first.
   void pop(SequenceSide end, uint64_t max, const Visit& visit);
+  // Like pop(), but erases whole blocks without decoding them. REQUIRES: removed < count.
+  void trim(SequenceSide end, uint64_t removed);
   // REQUIRES: index < count.
   void set(uint64_t index, std::string_view element);
   // Inserts the element at position `index`. REQUIRES: index <= count.

@@ -185,8 +185,8 @@ void ltrim(Call& call) {
   if (kept.count == 0) {
     list.count = 0;  // removes the key; its rows are freed in the background
   } else {
-    list.pop(SequenceSide::kFirst, kept.skip, [](std::string_view) {});
-    list.pop(SequenceSide::kLast, list.count - kept.count, [](std::string_view) {});
+    list.trim(SequenceSide::kFirst, kept.skip);
+    list.trim(SequenceSide::kLast, list.count - kept.count);
   }
   if (list.found()) {
     finish(call, list, KeyspaceEventClass::kList, "ltrim");

@@ -37,6 +37,29 @@ std::string shown(std::span<const std::string> elements) {
   return text;
 }
 
+TEST(Ordered, bulk_changes_keep_the_size_of_a_collection_exact_and_can_be_undone) {
+  Harness rig;
+  std::string members;
+  std::string names;
+  for (int number = 0; number < 600; ++number) {
+    members += " " + std::to_string(number) + " m" + std::to_string(number);
+    names += number < 400 ? " m" + std::to_string(number) : "";
+  }
+  ASSERT_EQ(rig("zadd a" + members), ":600");
+  const uint64_t digest = rig.leader.digest();
+  const std::string script =
+      "redis.call('copy', 'a', 'b') redis.call('zremrangebyrank', 'a', 0, 399) "
+      "redis.call('set', '', 'an empty key undoes the script')";
+  EXPECT_NE(rig.run({"eval", script, "0"}).find("must not be empty"), std::string::npos);
+  EXPECT_EQ(rig.leader.digest(), digest);
+
+  EXPECT_EQ(rig("zunionstore b 1 a"), ":600");
+  EXPECT_EQ(rig("memory usage b"), rig("memory usage a"));
+  EXPECT_EQ(rig("zrem a" + names), ":400");
+  EXPECT_EQ(rig("zremrangebyrank b 0 399"), ":400");
+  EXPECT_EQ(rig("memory usage b"), rig("memory usage a"));
+}
+
 TEST(Ordered, commands_declare_their_keys_and_rights) {
   EXPECT_EQ(keys_of({"blmove", "a", "b", "left", "left", "0"}), "a:rw b:w");
   EXPECT_EQ(keys_of({"blpop", "a", "b", "0"}), "a:rw b:rw");

@@ -11,6 +11,26 @@ void SortedSet::put(ScoredMember scored, std::optional<Score> old) {
   }
 }
 
+void SortedSet::erase_range(ElementRange span) {
+  if (span.count == 0 || !has_rows() || !is_worth_a_scan(span.count, count)) {
+    return walk(order, SequenceSide::kFirst, span, [this](const CollectionRows::Cursor& at) {
+      erase(ScoredMember::of_row(at.name()));
+    });
+  }
+  using Choice = CollectionRows::Choice;
+  const std::string first(order.at_rank(span.skip).name());
+  const std::string last(order.at_rank(span.skip + span.count - 1).name());
+  order.erase_chosen(first, [&](std::string_view name, std::string_view) {
+    return name <= last ? Choice::kErase : Choice::kStop;
+  });
+  std::string row;
+  members.erase_chosen({}, [&](std::string_view name, std::string_view score) {
+    row.assign(score).append(member_of(name));
+    return first <= row && row <= last ? Choice::kErase : Choice::kKeep;
+  });
+  count -= span.count;
+}
+
 std::optional<Score> SortedSet::score_of(std::string_view member) const {
   const std::optional<std::string_view> bytes = find(member);
   if (!bytes.has_value()) {
@@ -84,13 +104,13 @@ void ZaddOptions::run(Call& call, std::span<const ScoredMember> added) const {
   }
 }
 
-void MemberReplyWriter::write(ScoredMember scored) const {
+void MemberReplyWriter::write(std::string_view member, std::string_view score_text) const {
   if (with_scores_ && reply_.protocol() != 2) {
     reply_.array(2);
   }
-  reply_.bulk(scored.member);
+  reply_.bulk(member);
   if (with_scores_) {
-    reply_.number(scored.score.text());
+    reply_.number(score_text);
   }
 }
 

@@ -35,6 +35,8 @@ class SortedSet : public MemberCollection {
   void put(ScoredMember scored, std::optional<Score> old = {});
   // REQUIRES: the member has this score.
   void erase(ScoredMember scored) { MemberCollection::erase(scored.member, scored.score.bytes()); }
+  // REQUIRES: the span, which counts from the lowest score, is within the set.
+  void erase_range(ElementRange span);
   [[nodiscard]] std::optional<Score> score_of(std::string_view member) const;
 };
 
@@ -64,7 +66,10 @@ class MemberReplyWriter {
       : reply_(reply), with_scores_(with_scores) {
     reply.array(with_scores && reply.protocol() == 2 ? 2 * count : count);
   }
-  void write(ScoredMember scored) const;
+  void write(ScoredMember scored) const {
+    write(scored.member, with_scores_ ? scored.score.text() : std::string());
+  }
+  void write(std::string_view member, std::string_view score_text) const;
 
  private:
   ReplyWriter& reply_;

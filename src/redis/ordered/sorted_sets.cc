@@ -258,7 +258,10 @@ void select_range(Call& call, RangeOptions options) {
   }
   if (stores) {
     SortedSet result(call, call[1], Collection::kReplace);
-    walk_members(set, *options.from, span, [&](ScoredMember scored) { result.put(scored); });
+    MemberLoader loader(result);
+    walk_members(set, *options.from, span,
+                 [&](ScoredMember scored) { loader.add(scored.member, scored.score.bytes()); });
+    loader.flush();
     return store_result(call, result, call.command.name);
   }
   const MemberReplyWriter list(call.reply, span.count, options.with_scores);
@@ -286,7 +289,7 @@ void zremrange(Call& call) {
   if (span.count == set.count) {
     set.count = 0;  // removes the key; its rows are freed in the background
   } else {
-    walk_members(set, SequenceSide::kFirst, span, [&](ScoredMember scored) { set.erase(scored); });
+    set.erase_range(span);
   }
   if (span.count > 0) {
     finish(call, set, KeyspaceEventClass::kSortedSet, call.command.name);

@@ -229,7 +229,27 @@ uint64_t Stream::trim(uint64_t max, std::optional<EntryId> kept) {
     was_emptied = old > 0 && old == entries.size();
     removed += old;
     count -= old;
+    if (was_emptied && removed < max) {
+      removed += trim_blocks(max - removed, kept);
+    }
   }
+  return removed;
+}
+
+uint64_t Stream::trim_blocks(uint64_t max, std::optional<EntryId> kept) {
+  uint64_t removed = 0;
+  blocks_.erase_chosen({}, [&](std::string_view name, std::string_view block) {
+    uint64_t entries = 0;
+    for (Reader reader(block); reader.left() > 0; read_entry(reader, nullptr)) {
+      ++entries;
+    }
+    if (removed + entries > max || (kept.has_value() && EntryId::of_row(name) >= *kept)) {
+      return CollectionRows::Choice::kStop;
+    }
+    removed += entries;
+    return CollectionRows::Choice::kErase;
+  });
+  count -= removed;
   return removed;
 }
 
@@ -394,10 +414,7 @@ void ConsumerGroup::save() {
 
 void ConsumerGroup::destroy() {
   for (const char* const tag : {"c", "p", "q"}) {
-    const CollectionRows rows = stream_.rows(tag_with(tag, name_));
-    for (CollectionRows::Cursor at = rows.first(); at.valid(); at.next()) {
-      rows.erase(at.name());
-    }
+    stream_.rows(tag_with(tag, name_)).clear();
   }
   stream_.groups.erase(name_);
 }
@@ -441,12 +458,19 @@ void ConsumerGroup::note_empty_poll(std::string_view consumer) const {
 }
 
 uint64_t ConsumerGroup::remove(std::string_view consumer) const {
-  uint64_t count = 0;
-  for (CollectionRows::Cursor at = pending_of(consumer).first(); at.valid(); at.next()) {
-    if (acknowledge(EntryId::of_row(at.name()))) {
-      ++count;
+  using Choice = CollectionRows::Choice;
+  const CollectionRows own = pending_of(consumer);
+  const uint64_t count = own.size();
+  if (is_worth_a_scan(count, pending.size())) {
+    pending.erase_chosen({}, [consumer](std::string_view, std::string_view value) {
+      return Reader(value).bytes() == consumer ? Choice::kErase : Choice::kKeep;
+    });
+  } else {
+    for (CollectionRows::Cursor at = own.first(); at.valid(); at.next()) {
+      pending.erase(at.name());
     }
   }
+  own.clear();
   consumers.erase(consumer);
   return count;
 }

@@ -134,6 +134,8 @@ class Stream : public Collection {
   // the block at `row` with `entries`. An invalid cursor stands for the newest block (last_block_),
   // which is stored in the key's own value.
   void replace(const CollectionRows::Cursor& row, std::span<const StreamEntry> entries);
+  // Like trim(), but only removes whole blocks that are stored as rows.
+  uint64_t trim_blocks(uint64_t max, std::optional<EntryId> kept);
 
   const CollectionRows blocks_ = rows("e");
   std::string last_block_;

@@ -81,28 +81,29 @@ class SetMerger {
   SetMerger(Call& call, Arguments keys) : call_(call) {
     open_sets(call, keys, sets_);
     for (Set& each : sets_) {
-      push({&each, each.members.first()});
+      push(inputs_.emplace_back(MergeInput{&each, each.members.first()}));
     }
   }
 
   void close() {
     heap_.clear();
+    inputs_.clear();
     close_sets(call_, sets_);
   }
 
   [[nodiscard]] bool valid() const { return !heap_.empty(); }
-  [[nodiscard]] std::string_view row() const { return heap_.front().at.name(); }
+  [[nodiscard]] std::string_view row() const { return heap_.front()->at.name(); }
   // Advances every set to the first member whose stored name (hash, then member) is >= `wanted`.
   void skip_to(std::string_view wanted) {
     while (valid() && row() < wanted) {
       std::ranges::pop_heap(heap_, is_later);
-      MergeInput source = std::move(heap_.back());
+      MergeInput& source = *heap_.back();
       heap_.pop_back();
       source.at.next();
       if (source.at.valid() && source.at.name() < wanted) {
         source.at = source.set->members.at_or_after(wanted);
       }
-      push(std::move(source));
+      push(source);
     }
   }
 
@@ -111,26 +112,27 @@ class SetMerger {
     Set* set;
     CollectionRows::Cursor at;
   };
-  static bool is_later(const MergeInput& a, const MergeInput& b) {
-    return a.at.name() > b.at.name();
+  static bool is_later(const MergeInput* a, const MergeInput* b) {
+    return a->at.name() > b->at.name();
   }
-  void push(MergeInput source) {
+  void push(MergeInput& source) {
     if (source.at.valid()) {
       call_.maybe_yield(std::bit_width(heap_.size() + 1) * (1 + source.at.name().size() / 256));
-      heap_.push_back(std::move(source));
+      heap_.push_back(&source);
       std::ranges::push_heap(heap_, is_later);
     }
   }
 
   Call& call_;
   Sets sets_;
-  std::vector<MergeInput> heap_;
+  std::deque<MergeInput> inputs_;
+  std::vector<MergeInput*> heap_;
 };
 
 void unite(Call& call, Arguments keys, const TakeRow& take) {
   SetMerger all(call, keys);
-  while (all.valid() && take(all.row())) {
-    all.skip_to(std::string(all.row()) + '\0');
+  for (std::string next; all.valid() && take(all.row()); all.skip_to(next)) {
+    next.assign(all.row()).push_back('\0');
   }
   all.close();
 }
@@ -151,11 +153,18 @@ void intersect(Call& call, Arguments keys, const TakeRow& take) {
   Sets sets;
   open_sets(call, keys, sets);
   Set& smallest = *std::ranges::min_element(sets, {}, &Set::count);
+  std::vector<std::pair<const Set*, AscendingLookup>> others;
+  for (const Set& each : sets) {
+    if (&each != &smallest) {
+      others.emplace_back(&each, AscendingLookup(smallest.count, each.count));
+    }
+  }
   for (CollectionRows::Cursor at = smallest.members.first(); at.valid(); at.next()) {
-    const auto has_it = [&](Set& each) {
-      return &each == &smallest || each.members.find(at.name()).has_value();
+    const auto has_it = [&at](auto& other) {
+      auto& [set, lookup] = other;
+      return lookup.find(set->members, at.name()).has_value();
     };
-    if (std::ranges::all_of(sets, has_it) && !take(at.name())) {
+    if (std::ranges::all_of(others, has_it) && !take(at.name())) {
       break;
     }
   }
@@ -194,11 +203,13 @@ void tell_combined(Call& call) {
 template <Combine kCombine>
 void store_combined(Call& call) {
   Set result(call, call[1], Set::kReplace);
+  MemberLoader loader(result);
   call.count_lookups();
   kCombine(call, call.arguments.subspan(2), [&](std::string_view row) {
-    result.put(member_of(row), {}, std::nullopt);
+    loader.add(member_of(row), {});
     return true;
   });
+  loader.flush();
   call.count_lookups(0);  // an empty result looks up the destination to delete it
   save_result(call, result, KeyspaceEventClass::kSet, call.command.name);
 }
