@@ -4,6 +4,7 @@ import os
 import pathlib
 import random
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -15,7 +16,7 @@ from redis_families_7_4 import FAMILIES as CHANGED
 from redis_families_newer import FAMILIES as NEWER
 from redis_random import (ONE_GROUP, Comparison, Connection, encoded, load_families, real_redis,
                           version_at)
-from redis_servers import redis_7_4
+from redis_servers import connect, redis_7_4
 
 
 @pytest.fixture(scope="module")
@@ -46,6 +47,55 @@ def ports_7_4(ports, tmp_path_factory):
 @pytest.mark.parametrize("family", CHANGED)
 def test_commands_changed_since_redis_7_0_agree_with_redis_7_4(ports_7_4, family, rounds):
     Comparison(ports_7_4, random.getrandbits(32), [family]).run(rounds(50_000, 3_000))
+
+
+def large_collection(chance, key, command, element):
+    """The sizes are around the limits of the compact forms and of a batch of rows."""
+    size, padding = chance.choice((100, 129, 257, 600, 1_500)), "x" * chance.choice((0, 0, 300))
+    elements = (element.format(member=f"m{number}{padding}", score=number % 50)
+                for number in chance.sample(range(2_000), size))
+    return f"DEL {key}", f"{command} {key} {' '.join(elements)}"
+
+
+def bulk_commands(chance):
+    def span(size):
+        return "{} {}".format(*sorted(chance.choices(range(size), k=2)))
+    for key in "ab":
+        yield from large_collection(chance, f"s{key}", "SADD", "{member}")
+        yield from large_collection(chance, f"z{key}", "ZADD", "{score} {member}")
+    for name in ("UNION", "INTER", "DIFF"):
+        yield from (f"S{name}STORE s sa sb", "SORT s ALPHA", f"Z{name} 2 za zb WITHSCORES",
+                    f"Z{name}STORE z 3 za zb sa", "ZRANGE z 0 -1 WITHSCORES")
+    for change in (f"ZREMRANGEBYRANK z {span(600)}", f"ZREMRANGEBYSCORE z {span(50)}",
+                   f"ZRANGESTORE z z {span(600)} REV"):
+        # ZRANGE reads the rows by score, and ZUNION those by member.
+        yield from ("COPY za z REPLACE", change, "ZRANGE z 0 -1", "ZUNION 1 z WITHSCORES")
+    yield from large_collection(chance, "la", "RPUSH", "{member} {score}")
+    for change in ("LLEN l", "LREM l 0 7", "LPUSH l a b c"):
+        yield from ("COPY la l REPLACE", change, f"LTRIM l {span(chance.choice((4, 1_200)))}",
+                    "LRANGE l 0 -1", "LINDEX l 70")
+    yield from ("DEL x", "XGROUP CREATE x g 0 MKSTREAM")
+    yield from (f"XADD x {number} field {number}" for number in range(1, 600))
+    for consumer in "abca":
+        yield f"XREADGROUP GROUP g {consumer} COUNT {chance.choice((9, 270))} STREAMS x >"
+    for change in ("XGROUP DELCONSUMER x g a", f"XTRIM x MINID {chance.randrange(400)}",
+                   f"XTRIM x MAXLEN {chance.randrange(200)}", "XGROUP DELCONSUMER x g b",
+                   "XGROUP DESTROY x g", "XGROUP CREATE x g 0"):
+        yield from (change, "XLEN x", "XRANGE x - +", "XPENDING x g")
+
+
+def test_bulk_changes_of_large_collections_agree_with_redis_7_4(ports_7_4, rounds):
+    comparison = Comparison(ports_7_4, random.getrandbits(32), with_events=False)
+    with comparison.servers[0].socket, comparison.servers[1].socket:
+        for _ in range(rounds(200, 10)):
+            comparison.send_lines(*bulk_commands(comparison.chance))
+
+
+def test_every_data_command_has_a_case_in_the_benchmark(ports):
+    bench = runpy.run_path(pathlib.Path(__file__).parents[2] / "bench/kv/command_cases.py")
+    commands = bench["data_commands"](connect(ports[0]))
+    assert {"GET", "FLUSHDB", "XINFO STREAM"} < commands
+    assert bench["commands_without_a_case"](commands | {"XNEW"}) == ["XNEW"]
 
 
 def counters(server):
