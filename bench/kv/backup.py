@@ -11,6 +11,7 @@ import os
 import pathlib
 import random
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -157,6 +158,34 @@ def large(gigabytes, folder):
     restore_and_check(folder, folder / "large.qb", sequence, at_least, settings)
 
 
+def under_writes(folder):
+    """Compares backups of 100 MB from three nodes, idle and under 8 MB of writes a second."""
+    settings, path = {**STEADY, "cluster.partitions": 1}, folder / "loaded.qb"
+    sequence, idle, loaded = Sequence(50_000, 2_000), [], []
+
+    def backup_seconds():
+        begun = time.monotonic()
+        quorate(node, "backup", path)
+        return time.monotonic() - begun
+
+    with Cluster(folder / "source", settings=settings) as source:
+        node = source.start().wait_settled().leader()
+        sequence.write(node.resp, lambda: sequence.acknowledged >= sequence.keys)
+        for _ in range(3):
+            connect(node.resp).incr("rounds")  # so that no existing snapshot is new enough
+            idle.append(backup_seconds())
+            with sequence.writing(node.resp, per_second=4_000):
+                time.sleep(2)
+                at_least = sequence.acknowledged
+                loaded.append(backup_seconds())
+                rate = (sequence.acknowledged - at_least) * 2e-3 / loaded[-1]
+            print(f"idle {idle[-1]:.1f} s; under {rate:.1f} MB/s {loaded[-1]:.1f} s", flush=True)
+    restore_and_check(folder, path, sequence, at_least, settings)
+    ratio = statistics.median(loaded) / statistics.median(idle)
+    print(f"ratio of the medians {ratio:.2f}, at most 4")
+    return ratio <= 4
+
+
 def stopped_archiver(seconds, folder):
     settings, archive = {**STEADY, "cluster.partitions": 1}, folder / "archive"
     sequence = Sequence(100_000, 1_000)
@@ -182,9 +211,12 @@ def main():
                         help="back up and restore N GB; needs 2.5 times as much memory")
     parser.add_argument("--stop-archiver", type=float, metavar="SECONDS",
                         help="stop an archiver for this long, under 5 MB of writes a second")
+    parser.add_argument("--under-writes", action="store_true", help=under_writes.__doc__)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         folder = pathlib.Path(directory)
+        if options.under_writes:
+            return 0 if under_writes(folder) else 1
         if options.gigabytes:
             large(options.gigabytes, folder)
         elif options.stop_archiver:

@@ -134,6 +134,7 @@ class Node final : public state::Proposer,
   [[nodiscard]] const Peers& peers() const { return peers_; }
   [[nodiscard]] const Bootstrapper& bootstrapper() const { return bootstrapper_; }
   [[nodiscard]] const Storage& storage() const { return storage_; }
+  [[nodiscard]] Storage& storage() { return storage_; }
   // Returns the interface for reads that may be served from this node's cache.
   [[nodiscard]] CacheProtocol& cache() const { return caching_; }
   // Returns the clock with which this node timestamps log entries. The expiry times that clients

@@ -83,7 +83,6 @@ Result<bool> BackupJob::step() {
         ask_position(session_, options_.is_survivor, options_.cutoffs);
     RETURN_IF_ERROR(cluster);
     nodes_.resize(cluster->position.indexes.size());
-    progress_.begin("taking snapshots");
     phase_ = Phase::kOpen;
   } else if (phase_ == Phase::kOpen) {
     RETURN_IF_ERROR(fix_position());
@@ -142,7 +141,9 @@ Status BackupJob::open_snapshot() {
   RETURN_IF_ERROR(answer);
   const boost::json::object opened = object_of(answer);
   nodes_[group_] = get_number(opened, "node");
-  progress_.add(0);
+  progress_.begin("taking snapshot " + std::to_string(group_ + 1) + " of " +
+                  std::to_string(nodes_.size()));
+  progress_.add(get_number(opened, "bytes"));
   if (get_flag(opened, "ready")) {
     header_.snapshots.push_back({get_number(opened, "index"), get_number(opened, "bytes")});
     next_group();

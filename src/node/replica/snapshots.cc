@@ -26,6 +26,12 @@ constexpr Duration kRepairTimeout = Duration::seconds(1);
 constexpr Duration kReplayTime = Duration::millis(500);
 constexpr uint64_t kRestoredPerMilli = 200'000;
 
+// Each step of a snapshot waits for the disk and for a turn of the event loop, and on a busy node
+// these waits dominate. So an awaited snapshot encodes several pieces in a step, within these
+// limits.
+constexpr int kHurriedPiecesMax = 16;
+constexpr Duration kHurriedStepMax = Duration::millis(5);
+
 }  // namespace
 
 wal::SnapshotInfo info_of(GroupId group, const raft::SnapshotMeta& meta) {
@@ -157,12 +163,24 @@ void SnapshotTaker::start() {
   step();
 }
 
-// Writes the next piece of the snapshot. To leave CPU and disk time to clients, it then pauses for
-// as long as the piece took, unless this node's snapshots cannot keep up with its log.
+// Encodes the bytes of one step into chunk_. Returns false if they complete the snapshot.
+bool SnapshotTaker::fill_chunk() {
+  const int pieces = storage_.is_snapshot_awaited() ? kHurriedPiecesMax : 1;
+  const Instant deadline = context_.clock.now() + kHurriedStepMax;
+  for (int piece = 0; piece < pieces && context_.clock.now() < deadline; ++piece) {
+    if (!source_->next(context_.options.snapshot_step_bytes, chunk_)) {
+      return false;
+    }
+  }
+  return true;
+}
+
+// Writes the next chunk of the snapshot. To leave CPU and disk time to clients, it then pauses for
+// as long as the chunk took, unless the snapshot is awaited or cannot keep up with the log.
 void SnapshotTaker::step() {
   ASSERT(busy() && storage_.is_snapshotting());
   const Instant begin = context_.clock.now();
-  const bool more = source_->next(context_.options.snapshot_step_bytes, chunk_);
+  const bool more = fill_chunk();
   writer_->write(chunk_, lifetime_.guard([this, run = run_, more, begin](Status status) {
     if (run != run_) {
       return;
@@ -176,7 +194,7 @@ void SnapshotTaker::step() {
     chunk_.clear();
     if (more) {
       Duration pause;
-      if (!storage_.backlog().is_any_behind()) {
+      if (!storage_.is_snapshot_awaited() && !storage_.backlog().is_any_behind()) {
         pause = now - begin;
       }
       context_.timer.start(now + pause, lifetime_.guard([this, run] {
@@ -222,6 +240,7 @@ void SnapshotTaker::stop() {
   }
   source_.reset();
   writer_.reset();
+  std::string().swap(chunk_);
   ++run_;
   storage_.end_snapshot();
 }
@@ -272,6 +291,7 @@ void SnapshotSender::serve(const raft::SnapshotReadRequest& read, Instant now) {
       readers_.erase(read.peer);
       if (needs_new) {
         taker_.start();
+        storage_.hurry_snapshot();
       }
       log_.raft().on_snapshot_read_failed(read.peer, now);
       return;

@@ -68,7 +68,7 @@ class SnapshotTaker : private SnapshotJob {
 
  private:
   void step();
-  void written(Status status);
+  [[nodiscard]] bool fill_chunk();
   void finished(Status status);
   void failed(const Status& status);
   void stop();

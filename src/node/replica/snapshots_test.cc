@@ -106,6 +106,32 @@ TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
   stop();
 }
 
+TEST_F(LoadedNode, only_an_awaited_snapshot_is_written_at_full_speed) {
+  image_.set_model({.write_min = Duration::millis(1), .write_max = Duration::millis(1)});
+  options_.snapshot_log_bytes = 64 * 1024 * 1024;
+  options_.snapshot_step_bytes = 4 * 1024;
+  start_and_lead();
+  const auto time_snapshot = [this](bool is_awaited) {
+    for (int key = 0; key < 1'000; ++key) {
+      kv_->write(kv::Put{.key = std::to_string(key), .value = std::string(500, 'v')}, {},
+                 [](auto&&...) {});
+      world_.run_until(world_.now() + Duration::micros(100));
+    }
+    world_.run_until(world_.now() + Duration::seconds(1));
+    const Instant begin = world_.now();
+    EXPECT_TRUE(node_->group(kGroup)->start_snapshot());
+    if (is_awaited) {
+      node_->storage().hurry_snapshot();
+    }
+    EXPECT_TRUE(
+        run_until(Duration::seconds(5), [this] { return !node_->storage().is_snapshotting(); }));
+    return world_.now() - begin;
+  };
+  const Duration awaited = time_snapshot(true);
+  const Duration routine = time_snapshot(false);
+  EXPECT_LT(awaited.micros() * 5, routine.micros());
+}
+
 TEST(SnapshotBacklog, groups_with_overdue_snapshots_are_throttled_to_half_the_snapshot_rate) {
   SnapshotWriteThrottle backlog;
   const Instant now = Instant() + Duration::seconds(10);

@@ -106,6 +106,7 @@ class SnapshotWriteThrottle {
   }
   void on_snapshot_written(uint64_t bytes, Instant now);
 
+  [[nodiscard]] uint64_t written_bytes() const { return written_bytes_; }
   [[nodiscard]] bool is_any_behind() const { return !behind_.empty(); }
   // Writes are throttled while snapshots cannot keep up with the log. Returns the bytes per second
   // that each group may add to its log, or zero if there is no limit.
@@ -149,7 +150,11 @@ class Storage {
   // A node writes only one snapshot at a time. begin_snapshot() returns false if another snapshot
   // is being written.
   [[nodiscard]] bool begin_snapshot() { return !std::exchange(is_snapshotting_, true); }
-  void end_snapshot() { is_snapshotting_ = false; }
+  void end_snapshot() { is_snapshotting_ = is_snapshot_awaited_ = false; }
+  // Makes the snapshot in progress, if any, run at full speed. Call this if a backup or a replica
+  // waits for that snapshot, or for one that cannot start before it has ended.
+  void hurry_snapshot() { is_snapshot_awaited_ = is_snapshotting_; }
+  [[nodiscard]] bool is_snapshot_awaited() const { return is_snapshot_awaited_; }
   [[nodiscard]] bool is_snapshotting() const { return is_snapshotting_; }
   [[nodiscard]] SnapshotWriteThrottle& backlog() { return backlog_; }
   // Reports a disk error that this node cannot survive. Only the first error is kept.
@@ -181,6 +186,7 @@ class Storage {
   std::unique_ptr<wal::SnapshotStore> snapshots_;
   std::vector<std::string> notes_;
   bool is_snapshotting_ = false;
+  bool is_snapshot_awaited_ = false;
   bool is_flush_postponed_ = false;
   SnapshotWriteThrottle backlog_;
   Status failure_;

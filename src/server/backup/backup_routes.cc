@@ -281,7 +281,8 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
     {routine(backup_route(
          Method::kPost, "/cluster/backup/open",
          "Take a snapshot of a group for a backup, and retain the snapshot and all later log "
-         "entries. Repeat the request, passing the returned `node`, until `ready` is true.",
+         "entries. Repeat the request, passing the returned `node`, until `ready` is true. Until "
+         "then, `bytes` is the progress of the snapshot that the node is writing.",
          kOpenParameters, R"({"ready":true,"node":1,"index":4,"bytes":120})")),
      read_backup<ReadKind::kOpen>},
     {backup_route(Method::kGet, "/cluster/backup/snapshot", "Read a piece of an open snapshot.",

@@ -437,12 +437,18 @@ Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
     snapshot.is_open = true;
     update_readers();
   }
+  uint64_t bytes = snapshot.file == nullptr ? 0 : snapshot.file->info().bytes;
+  if (node::Storage& storage = deps_.node.storage();
+      !snapshot.is_open && storage.is_snapshotting()) {
+    storage.hurry_snapshot();
+    bytes = storage.backlog().written_bytes();
+  }
   std::string answer;
   Writer writer(answer);
   writer.boolean(snapshot.is_open);
   writer.id(deps_.node.id());
   writer.id(snapshot.file == nullptr ? Index() : snapshot.file->info().index);
-  writer.varint(snapshot.file == nullptr ? 0 : snapshot.file->info().bytes);
+  writer.varint(bytes);
   return answer;
 }
 
