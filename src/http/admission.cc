@@ -15,16 +15,22 @@ namespace quorate::http {
 // without access control. Browsers identify the page's site in Origin and Sec-Fetch-Site, which
 // other clients do not send. Only writes are rejected, because the page cannot see the response to
 // a read.
+//
+// A browser's GET counts as foreign unless it proves otherwise. An image or a link to a plain HTTP
+// address sends neither header, and a page's prefetch reports the site "none".
 bool Connection::is_of_another_site(const Request& request) {
+  const bool is_get = request.method == Method::kGet;
   if (const auto site = request.header("Sec-Fetch-Site")) {
-    return *site != "same-origin" && *site != "none";
+    return *site != "same-origin" && (*site != "none" || is_get);
   }
   const auto origin = request.header("Origin");
-  const size_t scheme = origin.has_value() ? origin->find("://") : std::string_view::npos;
-  return origin.has_value() &&
-         (scheme == std::string_view::npos ||
-          !boost::beast::iequals(boost::beast::string_view(origin->substr(scheme + 3)),
-                                 boost::beast::string_view(request.header("Host").value_or(""))));
+  if (!origin.has_value()) {
+    return is_get && request.header("User-Agent").value_or("").starts_with("Mozilla/");
+  }
+  const size_t scheme = origin->find("://");
+  return scheme == std::string_view::npos ||
+         !boost::beast::iequals(boost::beast::string_view(origin->substr(scheme + 3)),
+                                boost::beast::string_view(request.header("Host").value_or("")));
 }
 
 namespace {

@@ -273,9 +273,10 @@ void Connection::route(const std::shared_ptr<SocketExchange>& exchange) {
                      request.method == Method::kOptions;
   const bool changes = !reads || (match.route != nullptr && match.route->text.changes);
   if (changes && is_of_another_site(request)) {
-    exchange->send(error_response(Status(Code::kPermissionDenied,
-                                         "requests from a page of another site must not change "
-                                         "data; programs must not send Origin or Sec-Fetch-Site")));
+    exchange->send(error_response(Status(
+        Code::kPermissionDenied,
+        "requests from a page of another site must not change "
+        "data; programs must not send Origin, Sec-Fetch-Site or the User-Agent of a browser")));
     return;
   }
   const bool known = !match.allowed.empty() || request.target == "*";

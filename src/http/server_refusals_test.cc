@@ -53,13 +53,17 @@ TEST_F(HttpServer, an_unsupported_transfer_encoding_is_refused) {
 struct SiteRow {
   const char* headers;
   const char* status;
+  const char* status_of_changing_get = status;
 };
 
 TEST_F(HttpServer, cross_origin_writes_are_refused) {
   const SiteRow rows[] = {
       {"", "200"},
       {"Sec-Fetch-Site: same-origin\r\nOrigin: http://else\r\n", "200"},
-      {"Sec-Fetch-Site: none\r\n", "200"},
+      {"Sec-Fetch-Site: none\r\n", "200", "403"},
+      {"User-Agent: Mozilla/5.0 (X11)\r\n", "200", "403"},
+      {"User-Agent: Mozilla/5.0 (X11)\r\nSec-Fetch-Site: same-origin\r\n", "200"},
+      {"User-Agent: curl/7.88.1\r\n", "200"},
       {"Sec-Fetch-Site: cross-site\r\n", "403"},
       {"Sec-Fetch-Site: same-site\r\nOrigin: http://a:8001\r\n", "403"},
       {"Origin: http://A:8001\r\n", "200"},
@@ -70,11 +74,13 @@ TEST_F(HttpServer, cross_origin_writes_are_refused) {
               [](const Request&, Responder responder) { responder.send({}); });
   const uint16_t port = start();
   for (const SiteRow& row : rows) {
-    for (const std::string method : {"POST /echo", "GET /hello/x", "GET /take"}) {
+    const std::pair<std::string, std::string> cases[] = {{"POST /echo", row.status},
+                                                         {"GET /hello/x", "200"},
+                                                         {"GET /take", row.status_of_changing_get}};
+    for (const auto& [method, status] : cases) {
       Client client(port);
       client.send(method + " HTTP/1.1\r\nHost: a:8001\r\nConnection: close\r\n" + row.headers +
                   (method[0] == 'P' ? "Content-Length: 1\r\n\r\n1" : "\r\n"));
-      const std::string status = method == "GET /hello/x" ? "200" : row.status;
       const std::string answer = client.read_all();
       EXPECT_TRUE(answer.starts_with("HTTP/1.1 " + status)) << row.headers << method << answer;
     }
