@@ -382,6 +382,11 @@ void Api::delete_range(const DeleteRange& command, const WriteOptions& options,
   tell_all(command, command.range, options, std::move(done));
 }
 
+void Api::reset_fence(const ResetFence& command, const WriteOptions& options,
+                      DoneOf<ResetFence> done) {
+  tell_all(command, {}, options, std::move(done));
+}
+
 void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done) {
   const auto checked = admit(command, options.caller, done);
   if (!checked) {

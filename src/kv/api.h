@@ -183,6 +183,7 @@ class Api {
   // Runs in every group that may hold keys of the range.
   void delete_range(const DeleteRange& command, const WriteOptions& options,
                     DoneOf<DeleteRange> done);
+  void reset_fence(const ResetFence& command, const WriteOptions& options, DoneOf<ResetFence> done);
   // All keys of the transaction must be in one group, which is guaranteed if they have the same
   // {tag}.
   void txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done);

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "kv/key_verbs.h"
+#include "verb/fence.h"
 
 namespace quorate::kv {
 
@@ -280,6 +281,27 @@ struct DropIndex {
     io("index", self.index, kIndexName);
   }
   bool operator==(const DropIndex&) const = default;
+};
+
+struct ResetFence {
+  using Answer = AdminResult;
+  using Response = ChangedResponse;
+  static constexpr Verb kVerb = {.name = "reset_fence",
+                                 .text = "Forget the largest fencing token of a lock.",
+                                 .rights = rights::kAdmin,
+                                 .http = "POST /v1/kv:reset_fence",
+                                 .cli_text = "{changed?ok:the keyspace had no token of this lock}",
+                                 .details = verb::kResetDetails};
+  KeyspaceId keyspace = {};
+  std::string_view lock = {};
+  uint64_t domain = 0;  // a verb::DomainId
+  void need(auto& needs) const { needs.range(rights::kAdmin, keyspace, "", ""); }
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace, kInKeyspace);
+    io("lock", self.lock, verb::kResetLock);
+    io("domain", self.domain, verb::kResetDomain);
+  }
+  bool operator==(const ResetFence&) const = default;
 };
 
 // Builds or removes index entries, and erases the data of dropped keyspaces, for at most `limit`

@@ -45,10 +45,10 @@ struct Fenced {
   bool operator==(const Fenced&) const = default;
 };
 
-using Command =
-    std::variant<Put, PutMany, DeleteRange, RedisBatch, RateLimit, ExpireDue, SetKeyspace,
-                 DropKeyspace, Cleanup, SetCompression, CreateIndex, DropIndex, Fenced,
-                 AcknowledgePops, SweepDeleted, DropSubscriptions, Evict, SetEvictionTarget>;
+using Command = std::variant<Put, PutMany, DeleteRange, RedisBatch, RateLimit, ExpireDue,
+                             SetKeyspace, DropKeyspace, Cleanup, SetCompression, CreateIndex,
+                             DropIndex, Fenced, AcknowledgePops, SweepDeleted, DropSubscriptions,
+                             Evict, SetEvictionTarget, ResetFence>;
 
 // The writes that have no command of their own in the state machine. The Api translates each into a
 // batch of Redis commands (a RedisBatch); see redis_translator.h.

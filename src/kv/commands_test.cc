@@ -70,6 +70,7 @@ std::vector<Command> commands() {
       SetCompression{space, 4, 1'024},
       CreateIndex{space, "mails", "user.mail", true},
       DropIndex{space, "mails"},
+      ResetFence{space, "report", 3},
       DropKeyspace{space},
       Cleanup{99},
       Fenced{{DomainId(3), "report", Token(1u << 20)},

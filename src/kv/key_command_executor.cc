@@ -319,6 +319,17 @@ Status pass_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence, Stamp
   return Status::success();
 }
 
+Answer KeyCommandExecutor::run(const ResetFence& command, const ApplyContext&) {
+  RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
+  const verb::DomainId domain(static_cast<uint32_t>(command.domain));
+  const std::string key = mark_key(command.keyspace, {domain, command.lock});
+  if (!keys_.table().locate(key).found()) {
+    return AdminResult{};
+  }
+  keys_.erase(key, Change::Kind::kDelete);
+  return AdminResult{1};
+}
+
 // ---- token buckets ------------------------------------------------------------------------------
 // The token buckets of rate limits use integer arithmetic. They count in millionths of a token, and
 // carry the rounding remainder of each refill over to the next. So a bucket refills at exactly the

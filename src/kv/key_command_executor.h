@@ -35,6 +35,7 @@ class KeyCommandExecutor {
   Answer run(const Put& command, const ApplyContext& context);
   Answer run(const PutMany& command, const ApplyContext& context);
   Answer run(const DeleteRange& command, const ApplyContext& context);
+  Answer run(const ResetFence& command, const ApplyContext& context);
   Answer run(const ExpireDue& command, const ApplyContext& context);
 
   [[nodiscard]] size_t memory_bytes() const { return previous_.size(); }

@@ -37,6 +37,16 @@ inline constexpr Rule kFenceLock = {
     .min = 1, .max = limits::kLockNameBytesMax, .text = "The lock that guards the write."};
 inline constexpr Rule kFenceToken = {.min = 1, .text = "The token that the lock was granted with."};
 
+// The commands that reset a fence share these rules and this text.
+inline constexpr Rule kResetLock = {.min = 1,
+                                    .max = limits::kLockNameBytesMax,
+                                    .text = "Name of the lock.",
+                                    .example = R"("report")"};
+inline constexpr Rule kResetDomain = {.max = UINT32_MAX, .text = "The lock's domain (default: 0)."};
+inline constexpr std::string_view kResetDetails =
+    "Use this if a client has sent a token that the lock never issued, so that the real holders "
+    "are rejected. The next token is accepted whatever its value, so stop that client first.";
+
 struct Fence {
   DomainId domain = {};
   std::string_view lock = {};

@@ -61,7 +61,7 @@ BEFORE = {
     "queue ls": "quorate queue produce mails/new 1",
     "queue info": RECEIPT, "queue partitions": RECEIPT, "queue peek": RECEIPT,
     "queue ack": RECEIPT, "queue nack": RECEIPT, "queue extend": RECEIPT, "queue purge": RECEIPT,
-    "queue redrive": RECEIPT, "queue rm": "quorate queue purge jobs",
+    "queue redrive": RECEIPT, "queue reset-fence": RECEIPT, "queue rm": "quorate queue purge jobs",
     "cache cas": "quorate cache delete default user-7; quorate cache put default user-7 ada",
     "cache store": "quorate cache delete default user-7\n"
                    "load=$(quorate cache load default user-7)",

@@ -107,6 +107,29 @@ def test_every_protocol_refuses_a_write_with_a_stale_fencing_token(shared):
             assert db.get(KEY).text == "x"
 
 
+@pytest.mark.parametrize("write, reset", [
+    (["SET", "reset/key", "x"], ["kv", "reset-fence"]),
+    (["QUEUE.PRODUCE", "reset/queue", "x"], ["queue", "reset-fence", "reset/queue"])])
+def test_an_administrator_resets_a_fence_that_a_wrong_token_has_blocked(shared, write, reset):
+    node = shared.running()[0]
+
+    def passes(token, domain):
+        try:
+            return bool(client.execute_command("FENCE", "reset", token, "DOMAIN", domain, *write))
+        except redis.ResponseError as error:
+            assert "fenced off" in str(error)
+            return False
+
+    with redis.Redis(port=node.resp) as client:
+        assert passes(1 << 62, domain=0) and passes(1 << 62, domain=3)
+        assert not passes(7, domain=3)
+        for _ in range(2):
+            subprocess.run([BINARY, *reset, "reset", "--domain", "3", "--node",
+                            f"127.0.0.1:{node.http}"], timeout=60, check=True)
+        assert passes(7, domain=3)
+        assert not passes(6, domain=3) and not passes(7, domain=0)
+
+
 def test_the_top_command_counts_held_locks_and_waiters(shared):
     def told():
         looked = subprocess.run([BINARY, "top", "--count", "1", "--json", "--node",

@@ -220,6 +220,8 @@ const Command kKvCommands[] = {
                                  "  quorate kv create-index ages user.age\n"
                                  "  quorate kv create-index mails mail --unique --keyspace users"}),
     command_of<kv::DropIndex>({"drop-index", "INDEX", "Example:\n  quorate kv drop-index ages"}),
+    command_of<kv::ResetFence>(
+        {"reset-fence", "LOCK", "Example:\n  quorate kv reset-fence report"}),
     command_of<kv::Indexes>({"indexes", "", "Example:\n  quorate kv indexes --keyspace users"},
                             kv_indexes),
     command_of<kv::DeleteRange>(

@@ -389,6 +389,7 @@ constexpr KvRoute kKvRoutes[] = {
     declared<kv::Indexes, &kv::Api::indexes>(),
     declared<kv::CreateIndex, &kv::Api::create_index>(),
     declared<kv::DropIndex, &kv::Api::drop_index>(),
+    declared<kv::ResetFence, &kv::Api::reset_fence>(),
     declared<kv::RateLimit>(),
     declared<kv::Stats, &kv::Api::stats>(),
 };

@@ -70,6 +70,7 @@ class TouchedKeyCollector {
   void operator()(const kv::SetCompression&) {}
   void operator()(const kv::CreateIndex&) {}
   void operator()(const kv::DropIndex&) {}
+  void operator()(const kv::ResetFence&) {}
 
  private:
   void add(kv::KeyspaceId keyspace, std::string_view key) {

@@ -13,6 +13,7 @@
 #include "base/limits.h"
 #include "service/queue/answers.h"
 #include "service/queue/message_verbs.h"
+#include "verb/fence.h"
 #include "verb/merge.h"
 #include "verb/rules.h"
 
@@ -145,6 +146,27 @@ struct Redrive {
     return step.more;
   }
   bool operator==(const Redrive&) const = default;
+};
+
+struct ResetFence {
+  using Answer = BulkOperationResult;
+  static constexpr Verb kVerb = {.name = "reset_fence",
+                                 .text = "Forget the largest fencing token of a lock.",
+                                 .rights = rights::kAdmin,
+                                 .word = "resetfence",
+                                 .reply = "count",
+                                 .cli_text = "tokens forgotten: {count}",
+                                 .details = verb::kResetDetails};
+
+  std::string_view queue = {};
+  std::string_view lock = {};
+  verb::DomainId domain = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("queue", self.queue, kQueueName);
+    io("lock", self.lock, verb::kResetLock);
+    io("domain", self.domain, verb::kResetDomain);
+  }
+  bool operator==(const ResetFence&) const = default;
 };
 
 struct Drop {

@@ -869,6 +869,22 @@ Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
   return Status::success();
 }
 
+Answer State::run(const ResetFence& command, const ApplyContext&) {
+  const Queue* const queue = find(command.queue);
+  if (queue == nullptr) {
+    return no_such_queue();
+  }
+  const std::string key =
+      key_of(RecordKind::kMark, queue->record.number, mark_name({command.domain, command.lock}));
+  const auto record = table_.find(key);
+  if (!record.has_value()) {
+    return BulkOperationResult{};
+  }
+  due_.remove(mark_of(*record).end, key);
+  table_.erase(key);
+  return BulkOperationResult{.count = 1};
+}
+
 // A producer may number its messages, so that the queue can drop those that it sends again. Returns
 // the last sequence number that a producer has sent, and when that record expires.
 FenceWatermark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {

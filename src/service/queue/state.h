@@ -110,6 +110,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   Answer run(const Purge& command, const ApplyContext& context);
   Answer run(const Redrive& command, const ApplyContext& context);
   Answer run(const Drop& command, const ApplyContext& context);
+  Answer run(const ResetFence& command, const ApplyContext& context);
   Answer run(const Fenced& command, const ApplyContext& context);
   Answer run(const RunDue& command, const ApplyContext& context);
   Answer run(const Restore& command, const ApplyContext& context);

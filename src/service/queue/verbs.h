@@ -18,7 +18,7 @@ namespace quorate::service::queue {
 
 // The encoding of a verb contains its index in this variant, so new alternatives must be appended.
 using Command = std::variant<Configure, Produce, Consume, Ack, Nack, Extend, Purge, Redrive, Drop,
-                             Fenced, RunDue, Restore, Partitioned, Append>;
+                             Fenced, RunDue, Restore, Partitioned, Append, ResetFence>;
 
 using Query = std::variant<Info, List, Peek, Stats, Export, Partitions>;
 

@@ -71,6 +71,7 @@ std::vector<GoldenEncoding<Command>> commands() {
       {Append{"q", "w", 7, {"a", "bc"}},
        "0d01710177070201610262"
        "63"},
+      {ResetFence{"q", "l", verb::DomainId(3)}, "0e0171016c03"},
   };
 }
 
