@@ -150,6 +150,11 @@ std::string upgrade_note(const json::object& status) {
     return "A new cluster starts when all of its nodes are running.\n";
   }
   const std::string state = text_at(status, "upgrade");
+  if (state == "unknown") {
+    return "This node does not know the members of the cluster. The table lists its "
+           "configuration,\n"
+           "which may include removed nodes and omit added ones. Ask a node that has its data.\n";
+  }
   const std::string text = "format level " + text_at(status, "format_level") + " is active";
   if (state == "in_progress") {
     return text + "; an upgrade is in progress, and any node can still be downgraded\n";

@@ -81,6 +81,7 @@ struct ClusterStatus {
   std::string identity = {};  // the cluster's identity; empty while this node does not know it
   uint64_t cluster_id = 0;    // the setting `cluster.id`, which a node that joins must share
   uint64_t generation = 0;    // the version of the cluster's map of nodes and groups
+  bool has_map = true;        // if false, `nodes` comes from the node's configuration
   NodeId meta_leader;
   uint32_t replication = 0;
   uint32_t partitions = 0;  // the number of partitions of the default keyspace
@@ -97,7 +98,7 @@ struct ClusterStatus {
 };
 // Returns the state of a rolling upgrade. It is "finalized" if no live node supports a higher
 // format level than the active one, "ready" if all nodes support the same higher level, and
-// otherwise "in_progress".
+// otherwise "in_progress". A node without the cluster map reports "unknown".
 [[nodiscard]] std::string_view upgrade_state(const ClusterStatus& status);
 // The other nodes that are alive.
 [[nodiscard]] inline std::vector<NodeId> live_peers(const ClusterStatus& status) {

@@ -514,6 +514,9 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
 }  // namespace
 
 std::string_view upgrade_state(const ClusterStatus& status) {
+  if (!status.has_map) {
+    return "unknown";
+  }
   uint8_t highest = status.active_level;
   for (const NodeStatus& node : status.nodes) {
     highest = std::max(highest, node.level.value_or(0));

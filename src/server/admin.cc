@@ -353,6 +353,7 @@ http::ClusterStatus NodeAdmin::status() {
   status.identity = identity();
   status.cluster_id = deps_.node.identity().cluster_id;
   const meta::ClusterMap* known = map();
+  status.has_map = known != nullptr;
   status.generation = known == nullptr ? 0 : known->generation;
   status.partitions = deps_.node.identity().partitions;
   status.replication =

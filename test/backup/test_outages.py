@@ -55,6 +55,9 @@ def test_the_data_of_one_surviving_node_is_restored_into_a_new_cluster(directory
         seen = subprocess.run([BINARY, "cluster", "status", "--node", address],
                               capture_output=True, text=True, timeout=60, check=False)
         assert seen.returncode == 3 and "A majority is lost for good" in seen.stdout, seen
+        seen = subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{lost[0].http}"],
+                              capture_output=True, text=True, timeout=60, check=False)
+        assert "does not know the members" in seen.stdout and "upgrade" not in seen.stdout, seen
         done = run(cluster, "backup", rescue, "--survivor")
         assert done.returncode == 2 and b"name it with --node" in done.stderr, done
         done = subprocess.run([BINARY, "backup", rescue, "--survivor", "--node", address],
