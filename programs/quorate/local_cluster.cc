@@ -227,12 +227,16 @@ std::string LocalCluster::log_of(int node) const {
   return folder_ + "/node" + std::to_string(node) + ".log";
 }
 
-Status LocalCluster::start() {
-  while (offset_ <= kOffsetMax && !are_free(offset_)) {
+Status LocalCluster::start(std::optional<int> port_offset) {
+  offset_ = port_offset.value_or(0);
+  while (!are_free(offset_)) {
+    if (port_offset.has_value()) {
+      return Status(Code::kUnavailable, "a port is in use; choose another --port-offset");
+    }
     offset_ += kOffsetStep;
-  }
-  if (offset_ > kOffsetMax) {
-    return Status(Code::kUnavailable, "there are no free ports between 7001 and 9903");
+    if (offset_ > kOffsetMax) {
+      return Status(Code::kUnavailable, "there are no free ports between 7001 and 9903");
+    }
   }
   for (int node = 1; node <= kNodes; ++node) {
     RETURN_IF_ERROR(start_node(node));

@@ -11,6 +11,7 @@
 
 #include <array>
 #include <csignal>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -87,8 +88,9 @@ class LocalCluster {
   LocalCluster& operator=(const LocalCluster&) = delete;
 
   // Starts the nodes and waits until all are ready. If a node fails to start, the error includes
-  // the last lines of its log.
-  [[nodiscard]] Status start();
+  // the last lines of its log. `port_offset` is added to all ports; without it, the first free
+  // ports are used.
+  [[nodiscard]] Status start(std::optional<int> port_offset);
   // The HTTP addresses of the nodes, "127.0.0.1:8001" and so on.
   [[nodiscard]] std::vector<std::string> addresses() const;
   [[nodiscard]] int redis_port(int node) const;

@@ -269,12 +269,13 @@ std::string indented(std::string_view text) {
 
 class Tour {
  public:
-  Tour(CommandContext& session, std::string folder)
+  Tour(CommandContext& session, std::string folder, std::optional<int> port_offset)
       : session_(session),
         folder_(std::move(folder)),
         pauses_(!session.arguments().has("--quick") && session.io().out_is_terminal &&
                 isatty(STDIN_FILENO) == 1),
-        is_own_(!session.arguments().has("--node")) {}
+        is_own_(!session.arguments().has("--node")),
+        port_offset_(port_offset) {}
 
   // Runs the tour. If a command does not behave as expected, prints why and returns false.
   bool run() {
@@ -296,7 +297,7 @@ class Tour {
     if (is_own_) {
       cluster_.emplace(folder_, make_environment(folder_, "", true));
       const auto begin = std::chrono::steady_clock::now();
-      if (const Status started = cluster_->start(); !started.ok()) {
+      if (const Status started = cluster_->start(port_offset_); !started.ok()) {
         return BlockedSignals::came() || fail(started.message() + "\n");
       }
       const auto took = std::chrono::steady_clock::now() - begin;
@@ -487,6 +488,7 @@ class Tour {
   const std::string folder_;
   const bool pauses_;
   const bool is_own_;
+  const std::optional<int> port_offset_;
   std::optional<LocalCluster> cluster_;
   std::vector<std::string> nodes_;
   Environment environment_;
@@ -494,23 +496,47 @@ class Tour {
   bool has_left_ = false;
 };
 
+Result<std::optional<int>> read_port_offset(const Arguments& arguments) {
+  constexpr int kPortOffsetMax = 50'000;
+  const std::optional<std::string> text = arguments.value("--port-offset");
+  if (!text.has_value()) {
+    return std::optional<int>();
+  }
+  if (arguments.has("--node")) {
+    return Status(Code::kInvalidArgument, "--port-offset cannot be combined with --node");
+  }
+  int offset = 0;
+  if (!read_whole(*text, offset) || offset < 0 || offset > kPortOffsetMax) {
+    return Status(Code::kInvalidArgument,
+                  "--port-offset needs a number from 0 to " + std::to_string(kPortOffsetMax));
+  }
+  return std::optional(offset);
+}
+
 ExitCode tour(CommandContext& session) {
+  const Result<std::optional<int>> port_offset = read_port_offset(session.arguments());
+  if (!port_offset.ok()) {
+    return session.fail(port_offset.status());
+  }
   const BlockedSignals held;  // delays Ctrl-C until the nodes and their data are removed
   const TemporaryFolder folder;
   if (folder.path().empty()) {
     return session.fail(Status(Code::kUnavailable, "cannot make a temporary folder"));
   }
-  if (Tour(session, folder.path()).run()) {
+  if (Tour(session, folder.path(), *port_offset).run()) {
     return ExitCode::kDone;
   }
   return ExitCode::kRefused;
 }
 
-constexpr FlagSpec kFlags[] = {{"--quick", "", "do not wait for Enter"}};
+constexpr FlagSpec kFlags[] = {
+    {"--quick", "", "do not wait for Enter"},
+    {"--port-offset", "N",
+     "add N to the ports 7001, 8001 and 9001 (default: use the first free ports)"}};
 
 const Command kTour = {
     "tour",
-    "[--quick]",
+    "[--quick] [--port-offset N]",
     "A two-minute demonstration of each service and of a failover.",
     "Starts three nodes in a temporary folder, and removes them at the end. Each step\n"
     "shows a command and runs it. The exit code is 0 only if every step has the expected "

@@ -6,6 +6,7 @@ import pty
 import re
 import select
 import signal
+import socket
 import subprocess
 import time
 
@@ -46,6 +47,13 @@ def test_the_tour_kills_a_node_and_loses_nothing(place):
     assert f"$ quorate kv get tour/counter\n    {acknowledged}\n" in done.stdout
     assert "\033" not in done.stdout
     assert not servers_of(place)
+
+
+def test_the_tour_uses_only_the_ports_that_it_is_given(place):
+    with socket.create_server(("127.0.0.1", 8951)):
+        done = subprocess.run([BINARY, "tour", "--quick", "--port-offset", "950"], env=place,
+                              capture_output=True, text=True, timeout=WITHIN, check=False)
+    assert done.returncode != 0 and "a port is in use" in done.stdout + done.stderr, done
 
 
 def test_the_tour_removes_its_data_from_an_existing_cluster(place, tmp_path_factory):
