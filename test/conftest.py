@@ -31,7 +31,8 @@ MEMORY = "/dev/shm"
 MEMORY_BYTES_MIN = 3 << 30
 # Seconds. On an idle machine, every test of the gate takes less than a tenth of this.
 HANGS_AFTER = 600
-# ./dev test does not require these programs. A test that tries to start one is skipped.
+# ./dev test does not require these programs. A test that tries to start one is skipped, except
+# with --all, which sets REQUIRE_PROGRAMS.
 OPTIONAL_PROGRAMS = ("curl", "redis-cli", "redis-benchmark", "redis-server", "zsh")
 ASAN_OPTIONS = ":".join([
     "verify_asan_link_order=0",  # allows the library that machine.py preloads
@@ -114,7 +115,8 @@ def pytest_runtest_protocol(item):
 def pytest_runtest_makereport(item, call):
     report = yield
     error = call.excinfo and call.excinfo.value
-    if isinstance(error, FileNotFoundError) and error.filename in OPTIONAL_PROGRAMS:
+    lacks_program = isinstance(error, FileNotFoundError) and error.filename in OPTIONAL_PROGRAMS
+    if lacks_program and not os.environ.get("REQUIRE_PROGRAMS"):
         report.outcome = "skipped"
         report.longrepr = (str(item.path), item.location[1], f"{error.filename} is not installed")
     item.failed = getattr(item, "failed", False) or report.failed
