@@ -12,7 +12,7 @@ import { cluster, connected, heardAt, node, services } from './live'
 import { ActionDialog, action } from './parts/action'
 import { outdated } from './parts/fetched'
 import { Help } from './parts/overlays'
-import { line, Logo, Page } from './parts/page'
+import { line, Loading, Logo, Page } from './parts/page'
 import { Search } from './parts/search'
 import { link, route } from './router'
 import { LogIn } from './views/login'
@@ -87,7 +87,7 @@ function Content() {
     void views[view]?.load?.().then((module) => (loaded.value = { ...loaded.value, [view]: module.default }))
   }, [view])
   if (Shown) return <Shown />
-  if (views[view]?.load) return null
+  if (views[view]?.load) return <Page title={views[view].title} command="" />
   return (
     <Page title="Not found" command="quorate help" sentence="There is no such page.">
       <p>
@@ -104,7 +104,7 @@ export function Frame() {
       <Navigation />
       <PhoneNavigation />
       <main tabIndex={-1} class={outdated.value ? 'outdated' : undefined}>
-        {session.value.state === 'open' && <Content />}
+        {session.value.state === 'open' ? <Content /> : <Loading />}
       </main>
       <Bar />
       {action.value && <ActionDialog />}

@@ -145,6 +145,23 @@ test('the scale of a chart is not written over its events', async () => {
   })
 })
 
+test('every view says that it is loading while its script or its data is delayed', async () => {
+  const views = ['keys', 'locks', 'queues', 'cache', 'runs', 'streams', 'nodes', 'groups', 'events']
+  const delays = [
+    ['overview', /\/access\/self/],
+    ['queues', /\/ui\/assets\/queues/],
+    ...['overview', ...views].map((view) => [view, /\/(v1|cluster)\//]),
+  ]
+  for (const [view, requests] of delays) {
+    const slow = await browser.newPage()
+    await slow.route(requests, () => {})
+    await slow.goto(`${node.url}/ui/${view}`, { waitUntil: 'commit' })
+    await slow.getByRole('navigation', { name: 'Views' }).first().waitFor()
+    await slow.getByText('Loading…').waitFor()
+    await slow.close()
+  }
+})
+
 test('a view that waits for its data says so', async () => {
   let answer
   const held = new Promise((done) => (answer = done))

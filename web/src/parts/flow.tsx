@@ -7,6 +7,8 @@ import { before, type Bottleneck, type Step } from '../flow'
 import { count } from '../format'
 
 const width = 176
+/** A wide graph shrinks to fit the page. Below this scale it would be unreadable, so it scrolls. */
+const scaleMin = 0.7
 const bars = { top: 44, height: 30, all: 66, most: 22 }
 
 interface Place {
@@ -90,7 +92,7 @@ export function Flow({ steps, notes, slow, blocked }: { steps: Step[]; notes: Re
         <h2>Steps</h2>
         {threads > 0 && <span class="note">rows per second; bars: load of {threads === 1 ? 'the thread' : `each of the ${threads} threads`}; amber lines: rows wait there</span>}
       </div>
-      <svg class="graph" width={wide} height={high} viewBox={`0 0 ${wide} ${high}`} role="img" aria-label={`From ${namesOf(steps, 'source')} to ${namesOf(steps, 'result')}`}>
+      <svg class="graph" style={{ minWidth: `${wide * scaleMin}px` }} width={wide} height={high} viewBox={`0 0 ${wide} ${high}`} role="img" aria-label={`From ${namesOf(steps, 'source')} to ${namesOf(steps, 'result')}`}>
         {steps.flatMap((step, i) =>
           step.inputs.map((input) => (
             <path

@@ -43,7 +43,7 @@ export function Page({ title, name, aside, sentence, command: shown, children }:
         <span class="slim state">{connected.value ? `${location.host}, live` : <Warn>not connected</Warn>}</span>
         <div class="aside">{aside}</div>
       </header>
-      {sentence == null && <p class="loading">Loading…</p>}
+      {sentence == null && <Loading />}
       {sentence && (
         <p class="sentence" role="status">
           {sentence}
@@ -55,6 +55,7 @@ export function Page({ title, name, aside, sentence, command: shown, children }:
   )
 }
 
+export const Loading = () => <p class="loading">Loading…</p>
 export const Warn = ({ children }: { children: ComponentChildren }) => <span class="warn">{children}</span>
 export const Bad = ({ children }: { children: ComponentChildren }) => <span class="bad">{children}</span>
 

@@ -24,7 +24,7 @@ export default function Events() {
     <Page
       title="Events"
       command="quorate cluster events"
-      sentence={bad ? <><Warn>{plural(bad, 'event')}</Warn> in the last hour {bad === 1 ? 'needs' : 'need'} a look.</> : 'Nothing in the last hour needs a look.'}
+      sentence={data && (bad ? <><Warn>{plural(bad, 'event')}</Warn> in the last hour {bad === 1 ? 'needs' : 'need'} a look.</> : 'Nothing in the last hour needs a look.')}
     >
       {refusal && <Refused refusal={refusal} />}
       <Filter value={wanted} onChange={(value) => filter('text', value)} placeholder="Filter by text" note={`${plural(rows.length, 'event')}, the newest first`} />
