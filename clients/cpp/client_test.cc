@@ -163,6 +163,11 @@ TEST(wire_client, a_request_is_retried_after_a_temporary_error) {
   EXPECT_TRUE(set.ok() && *set) << set.status().to_string();
 }
 
+TEST(wire_client, a_forgotten_request_is_not_retried) {
+  FakeNode node(in_order({"-UNKNOWN too old [forgotten]\r\n", "+OK\r\n"}));
+  EXPECT_EQ(client_of(node)->set("k", "v").wait().status().reason(), Reason::kForgotten);
+}
+
 TEST(wire_client, a_command_error_is_returned_without_a_retry) {
   FakeNode node(in_order({"-WRONGTYPE no\r\n"}));
   const auto client = client_of(node);

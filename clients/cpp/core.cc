@@ -49,6 +49,9 @@ constexpr int kBusyTriesMax = 6;
 
 // Returns true if the error is worth a retry.
 bool passes(const Request& request, const Status& error) {
+  if (error.reason() == Reason::kForgotten) {
+    return false;
+  }
   if (request.passes != nullptr) {
     return request.passes(error);
   }

@@ -35,9 +35,7 @@ std::string new_owner() {
   return std::string(host) + ":" + std::to_string(getpid()) + ":" + locks::new_key().substr(0, 8);
 }
 
-bool passes_for_call(const Status& error) {
-  return row_of(error.code()).retry != RetrySafety::kNo && !locks::is_forgotten(error);
-}
+bool passes_for_call(const Status& error) { return row_of(error.code()).retry != RetrySafety::kNo; }
 
 // Returns true if an acquire should be retried after this error. A timeout (the lock did not become
 // free) and a deadlock are final results.

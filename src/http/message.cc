@@ -77,7 +77,9 @@ Response error_response(const Status& status, std::string_view details) {
     json.field("reason", row_of(status.reason()).name);
   }
   json.field("message", message.empty() ? row.meaning : message);
-  json.field("retry", name_of(row.retry));
+  // The outcome of a forgotten request stays unknown, however often it is retried.
+  const bool is_forgotten = status.reason() == Reason::kForgotten;
+  json.field("retry", name_of(is_forgotten ? RetrySafety::kNo : row.retry));
   json.key("details").raw(details.empty() ? "{}" : details);
   json.end_object().end_object();
   response.body += '\n';

@@ -641,7 +641,8 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
           [fan_out](const Status& status, const kv::RedisBatchResult& ran) {
             // The client gets one error for all groups. Once a group's outcome is unknown, keep
             // that error: a definite failure would suggest that the command had no effect.
-            if (!status.ok() && !is_unanswered(fan_out->failure)) {
+            if (!status.ok() && !is_unanswered(fan_out->failure) &&
+                fan_out->failure.code() != Code::kUnknownOutcome) {
               fan_out->failure = status;
             }
             if (!fan_out->reply.starts_with('-')) {

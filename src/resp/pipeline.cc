@@ -518,9 +518,10 @@ void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& ran) 
 // If the cluster gives no definite answer, for example because it has no leader, the client's
 // connection is closed, as if a Redis server had failed. Rejections for overload or lack of memory
 // are excluded: the client must see these errors, or it would reconnect and resend the command.
+// The same holds for a retry whose id was forgotten.
 bool is_unanswered(const Status& status) {
   return row_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
-         status.reason() != Reason::kOverloaded;
+         status.reason() != Reason::kOverloaded && status.reason() != Reason::kForgotten;
 }
 
 // Re-encodes `replies` in the RESP version `protocol`. Nested values need no recursion, because an

@@ -39,8 +39,11 @@ RoutingHeader take_routing(std::string_view& body) {
 }
 
 Status recoded(const Status& failure, Code code, std::string_view prefix) {
+  // Without the reason kForgotten, the client would retry a request that is always refused.
+  const bool keeps_reason = is_misrouted(failure) || (code == Code::kUnknownOutcome &&
+                                                      failure.reason() == Reason::kForgotten);
   return Status(code, std::string(prefix) + failure.message(),
-                is_misrouted(failure) ? failure.reason() : Reason::kNone);
+                keeps_reason ? failure.reason() : Reason::kNone);
 }
 
 }  // namespace quorate::state

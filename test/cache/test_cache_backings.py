@@ -121,7 +121,7 @@ def test_a_retry_at_a_new_leader_does_not_bring_back_an_overwritten_value(tmp_pa
         age = str(int((time.monotonic() - begun) * 1000))
         retry = node.client().put(path, "1", {"Idempotency-Key": "first", "Idempotency-Age": age})
         assert node.client().get(path).body == b"2"
-        assert retry.json()["error"]["reason"] == "forgotten"
+        assert retry.json()["error"]["reason"] == "forgotten" and retry.retry == "no"
 
 
 def test_a_cache_without_a_backing_store_returns_no_stale_value_after_a_failover(tmp_path):

@@ -49,6 +49,11 @@ def cli(node, *words, stdin=None):
     return done.stdout
 
 
+def test_a_retry_with_a_forgotten_id_gets_an_error_instead_of_a_closed_connection(node):
+    assert "[forgotten]" in cli(node, "ONCE", "old", "AGE", "3600000", "INCR", "n")
+    assert plain(node).get("n") is None
+
+
 def test_redis_cli_works_unchanged(node, shared):
     assert cli(node, "set", "k", "v", "EX", "100") == "OK\n"
     assert cli(shared.nodes[2], "get", "k") == "v\n"

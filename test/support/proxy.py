@@ -100,7 +100,7 @@ class ForgetfulProxy(Proxy):
         if key in self.forgotten:
             if "Idempotency-Age" in headers:
                 self.refused += 1
-                client.answer(504, error("unknown_outcome", "with_key", "forgotten"))
+                client.answer(504, error("unknown_outcome", "no", "forgotten"))
                 return
             headers["Idempotency-Key"] = uuid.uuid4().hex
         if "acquire" not in client.path:

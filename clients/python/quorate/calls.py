@@ -180,7 +180,7 @@ class Retry:
         self._maybe_done = self._maybe_done or retry == "with_key"
         if self._call.once and type(last) in (Unavailable, UnknownOutcome):
             self._route.leave(node)
-        if retry == "no" or self._call.once or is_forgotten(last):
+        if retry == "no" or self._call.once:
             raise last  # this is final, and covers the earlier attempts too
         self._told = last
         return last

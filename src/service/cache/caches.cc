@@ -75,12 +75,7 @@ Status worse_of(const Status& earlier, const Status& next) {
 }
 
 // Returns the error for a batch that was only partly written, which is always an unknown outcome.
-// An error with Reason::kForgotten (the request is too old to be deduplicated) is passed on
-// unchanged, because that reason tells the client that a retry will not help.
 Status partly_done(const Status& failure) {
-  if (failure.reason() == Reason::kForgotten) {
-    return failure;
-  }
   return recoded(failure, Code::kUnknownOutcome, "some keys were written, and others were not: ");
 }
 
