@@ -8,6 +8,7 @@
 // the number of clients.
 #include <algorithm>
 #include <cmath>
+#include <map>
 #include <string>
 #include <vector>
 
@@ -29,6 +30,34 @@ constexpr OfferedRates kOfferedToOne = {2'500, 4'000, 15'000};
 constexpr OfferedRates kOfferedToThree = {1'200, 6'500, 8'000};
 constexpr double kOfferedDuringFailure = 4'200;
 
+// Replays the requests of the cache load on two ideal caches for each follower. A write removes its
+// key from the first, and updates the second in place.
+class IdealCaches {
+ public:
+  struct Counts {
+    double reads = 0;
+    double invalidating_hits = 0;
+    double updating_hits = 0;
+  };
+
+  void read(uint16_t follower, size_t key) {
+    ++counts.reads;
+    counts.invalidating_hits += invalidating_[follower].read(key) ? 1 : 0;
+    counts.updating_hits += updating_[follower].read(key) ? 1 : 0;
+  }
+  void write(size_t key) {
+    for (auto& [follower, cache] : invalidating_) {
+      cache.invalidate(key);
+    }
+  }
+
+  Counts counts;
+
+ private:
+  std::map<uint16_t, IdealLru> invalidating_;
+  std::map<uint16_t, IdealLru> updating_;
+};
+
 class ServicesBench {
  public:
   ServicesBench(Report& report, const Arguments& arguments, const std::string& directory,
@@ -40,7 +69,7 @@ class ServicesBench {
         store_(arguments, directory + "/" + std::to_string(nodes), nodes),
         ports_(store_.http_ports()) {
     RedisClient client(store_.leader());
-    client.ask({"CACHE.SET", "default", "ENTRIES", "1000", "EVICTION", "lru"});
+    client.ask({"CACHE.SET", "default", "ENTRIES", std::to_string(kCacheLines), "EVICTION", "lru"});
     client.ask_many(arguments.sized(kCachedKeys, kCachedKeys, 10), [](uint64_t key) {
       return Words{"SET", "key-" + std::to_string(key), std::string(kPaddingBytes, '.')};
     });
@@ -207,30 +236,49 @@ class ServicesBench {
   }
 
   void measure_hits() {
+    const uint16_t leader = QuorateStore::http_of(store_.leader());
+    cache_.on_request = [this, leader](size_t client, size_t key, bool is_read) {
+      const uint16_t port = ports_[client % ports_.size()];
+      if (!is_read) {
+        ideal_.write(key);
+      } else if (port != leader) {
+        ideal_.read(port, key);
+      }
+    };
     for (const int skew : {0, 50, 80, 99, 120, 140, 160}) {
       if (!arguments_.smallest || skew == 99) {
-        cache_.set_skew(skew / 100.0);
+        cache_.set_skews(skew / 100.0, skew / 100.0);
         measure_hit_rate("hits_mixed_" + std::to_string(skew), kReadsPercent);
         measure_hit_rate("hits_reads_" + std::to_string(skew), 100);
       }
     }
+    // B does not name its key distribution. Its hit rate needs popular reads, and with only one
+    // invalidation for 20 writes, its writes cannot have gone to the same keys.
+    cache_.set_skews(1.25, 0);
+    measure_hit_rate("hits_implied_125", kReadsPercent);
+    cache_.on_request = nullptr;
   }
 
   // Measures the cache hit rate on followers. Reads at a key's leader count as neither hits nor
-  // misses.
+  // misses. "counted" relates the sum of both to the reads that were sent to followers.
   void measure_hit_rate(const std::string& name, uint64_t reads_percent) {
     const uint64_t requests = arguments_.sized(200'000, 15'000, 200);
     cache_.begin(reads_percent);
     run_closed_loop(ports_, kCacheClients, {requests}, cache_);  // warms up the caches
+    ideal_.counts = {};
     const std::string before = store_.get("/v1/caches/default");
     run_closed_loop(ports_, kCacheClients, {requests}, cache_);
     const std::string after = store_.get("/v1/caches/default");
     const auto growth = [&](const char* field) {
       return sum_of(after, field) - sum_of(before, field);
     };
+    const double percent = 100 / std::max(ideal_.counts.reads, 1.0);
     std::vector<NamedValue> values = {
-        {"share", 100 * growth("hits") / std::max(growth("hits") + growth("misses"), 1.0), "%"}};
-    if (name == "hits_mixed_99") {
+        {"share", growth("hits") * percent, "%"},
+        {"ideal_updating", ideal_.counts.updating_hits * percent, "%"},
+        {"ideal_invalidating", ideal_.counts.invalidating_hits * percent, "%"},
+        {"counted", (growth("hits") + growth("misses")) * percent, "%"}};
+    if (name == "hits_implied_125") {
       for (const char* field : {"messages", "invalidations"}) {
         values.push_back({field, 100 * growth(field) / static_cast<double>(requests), "per 100"});
       }
@@ -285,6 +333,7 @@ class ServicesBench {
   QuorateStore store_;
   std::vector<uint16_t> ports_;  // the HTTP ports of the running nodes
   CacheLoad cache_{kCachedKeys};
+  IdealCaches ideal_;
   uint32_t runs_ = 0;
 };
 

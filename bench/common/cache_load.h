@@ -4,7 +4,10 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <functional>
+#include <list>
 #include <string>
+#include <unordered_map>
 #include <vector>
 
 #include "bench/common/closed_loop.h"
@@ -17,6 +20,7 @@ namespace quorate::bench {
 
 inline constexpr uint32_t kCacheClients = 200;
 inline constexpr size_t kCachedKeys = 10'000;
+inline constexpr size_t kCacheLines = 1'000;
 inline constexpr uint64_t kReadsPercent = 80;
 inline constexpr size_t kPaddingBytes = 100;
 
@@ -33,13 +37,41 @@ inline LoadGenerator::ResponseParseStatus parse_http_response(std::string_view a
   return LoadGenerator::ResponseParseStatus::kWrong;
 }
 
+// An LRU cache whose fills and invalidations take no time, as a baseline for hit rates.
+class IdealLru {
+ public:
+  // Returns true on a hit.
+  bool read(size_t key) {
+    const bool is_hit = positions_.contains(key);
+    invalidate(key);
+    positions_[key] = order_.insert(order_.end(), key);
+    if (order_.size() > kCacheLines) {
+      invalidate(order_.front());
+    }
+    return is_hit;
+  }
+  void invalidate(size_t key) {
+    if (const auto position = positions_.extract(key)) {
+      order_.erase(position.mapped());
+    }
+  }
+
+ private:
+  std::list<size_t> order_;  // the least recently read key comes first
+  std::unordered_map<size_t, std::list<size_t>::iterator> positions_;
+};
+
 // A read/write workload that detects stale reads. Writes are numbered, and each value starts with
 // the number of its write. A read that returns the value of write A is stale if some write B of
 // that key started after A was acknowledged, and B was acknowledged before the read was sent.
 class CacheLoad final : public LoadGenerator {
  public:
   explicit CacheLoad(size_t keys)
-      : zipf_(keys), replaced_(keys), acknowledged_(1), asked_(kCacheClients) {}
+      : read_keys_(keys),
+        written_keys_(keys),
+        replaced_(keys),
+        acknowledged_(1),
+        asked_(kCacheClients) {}
 
   // Starts another run with this share of reads. It resets the latencies, but keeps the history of
   // the writes, which the check for stale reads needs.
@@ -48,7 +80,10 @@ class CacheLoad final : public LoadGenerator {
     reads = writes = Histogram();
   }
 
-  void set_skew(double skew) { zipf_ = Zipf(replaced_.size(), skew); }
+  void set_skews(double read_skew, double write_skew) {
+    read_keys_ = Zipf(replaced_.size(), read_skew);
+    written_keys_ = Zipf(replaced_.size(), write_skew);
+  }
 
   // Reads back every key that was written. The run fails if a value is missing or stale.
   WorkloadEvidence find_written(const std::vector<uint16_t>& ports) {
@@ -66,15 +101,16 @@ class CacheLoad final : public LoadGenerator {
 
   std::string_view next(size_t client) override {
     PendingRequest& question = asked_[client];
+    question.reads = prng_.bernoulli(reads_percent_, 100);
     if (unread_.empty()) {
-      question.key = zipf_.draw(prng_);
+      question.key = (question.reads ? read_keys_ : written_keys_).draw(prng_);
     } else {
       question.key = unread_.back();
-    }
-    if (!unread_.empty()) {
       unread_.pop_back();
     }
-    question.reads = prng_.bernoulli(reads_percent_, 100);
+    if (on_request) {
+      on_request(client, question.key, question.reads);
+    }
     question.begun = ++now_;
     question.replaced = replaced_[question.key];
     question.sent = Time::now();
@@ -122,6 +158,7 @@ class CacheLoad final : public LoadGenerator {
 
   Histogram reads;  // latencies in nanoseconds
   Histogram writes;
+  std::function<void(size_t client, size_t key, bool is_read)> on_request;  // optional
 
  private:
   struct PendingRequest {
@@ -134,7 +171,8 @@ class CacheLoad final : public LoadGenerator {
   };
 
   uint64_t reads_percent_ = 0;
-  Zipf zipf_;
+  Zipf read_keys_;
+  Zipf written_keys_;
   Prng prng_{7};
   uint64_t now_ = 0;                    // logical clock; ticks at each request and response
   std::vector<uint64_t> replaced_;      // per key: the latest start of any acknowledged write
