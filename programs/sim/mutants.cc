@@ -167,6 +167,16 @@ constexpr MutantSpec kTable[] = {
      "19: the backing store accepts a delayed write from a deposed leader"},
     {"cache_takes_grants_of_others", "cached_heirs", 60,
      "17: a restarted node accepts a lease that its previous process requested"},
+    {"cache_notices_cover_pending_writes", "cached_hot", 20,
+     "21: a write is reported as applied while it is pending"},
+    {"cache_refreshes_from_lagging_replicas", "cached_hot", 20,
+     "22: a line is refreshed from a replica that lacks the write"},
+    {"cache_refreshes_ignore_later_writes", "cached_hot", 20,
+     "23: a refresh makes a line valid although it was invalidated again"},
+    {"cache_acknowledgements_hide_fills", "cached_hot", 100,
+     "24: a late acknowledgement removes a holder that has fetched the line again"},
+    {"cache_late_invalidations_count", "cached_hot", 60,
+     "25: a late invalidation lowers the number of a line"},
     // Bugs in Redis commands: long commands that yield, speculative execution of scripts (called
     // "trials" in these names), and retries.
     {"reads_see_trials", "redis", 20, "a read sees the state of a paused or speculative command"},

@@ -13,6 +13,14 @@ namespace {
 // hit, it renews the lease this many more times (ten seconds by default), and then lets it expire.
 constexpr uint32_t kRenewalsUnused = 200;
 
+// A stale line is dropped after this many writes without a read, because each write of its key has
+// to wait for this node.
+constexpr uint8_t kUnreadWritesMax = 16;
+
+// The number of notices that are remembered for each group. Readers do not wait for a replica that
+// lags behind all of them.
+constexpr size_t kNoticesMax = 64;
+
 // The statistics count each exchange as two messages: a request and its response.
 constexpr uint64_t kMessagesEach = 2;
 
@@ -24,28 +32,46 @@ Duration with_margin(Duration lease) {
   return lease * 9 / 10;
 }
 
-// Returns how long a key may be cached if its remaining TTL is `left`. The cached copy must not
+// Returns until when a key may be cached that had this TTL left at `sent`. The copy must not
 // outlive the key, so a quarter is kept as a safety margin: the leader's clock may run 12.5 % fast
 // while it is being corrected (env/slewing_clock.h), and the nodes' monotonic clocks may drift.
-Duration certain_part(Duration left) { return left / 4 * 3; }
+Instant certain_end(Instant sent, int64_t left_micros) {
+  if (left_micros > Duration::seconds(100LL * 365 * 86'400).micros()) {
+    return Instant::never();
+  }
+  return sent + Duration::micros(std::max<int64_t>(left_micros, 0)) / 4 * 3;
+}
 
 }  // namespace
 
 // ---- reads --------------------------------------------------------------------------------------
 
 const CacheLine* CacheHolder::find(const LineQuery& asked, Instant now) {
+  CacheLine* const line = find_leased(asked, now);
+  if (line == nullptr || line->is_stale || now >= line->end) {
+    return nullptr;
+  }
+  count_hit(*line);
+  return line;
+}
+
+CacheLine* CacheHolder::find_leased(const LineQuery& asked, Instant now) {
   const auto found = lines_.find(asked.line);
   if (found == lines_.end()) {
     return nullptr;
   }
   CacheLine& line = found->second;
-  if (!is_good(line, now) || line.query != asked.query) {
+  const LeaseScope& scope = scopes_[line.scope.at];
+  if (scope.number != line.scope.number || !is_leased(scope, now) || line.query != asked.query) {
     return nullptr;
   }
+  return &line;
+}
+
+void CacheHolder::count_hit(CacheLine& line) {
   line.region->was_read(line);
   ++line.region->counts.hits;
   leases_[scopes_[line.scope.at].lease].renewals_left = kRenewalsUnused;
-  return &line;
 }
 
 bool CacheHolder::is_leased(const LeaseScope& scope, Instant now) const {
@@ -60,21 +86,23 @@ bool CacheHolder::is_leased(const LeaseScope& scope, Instant now) const {
 
 bool CacheHolder::is_good(const CacheLine& line, Instant now) const {
   const LeaseScope& scope = scopes_[line.scope.at];
-  return scope.number == line.scope.number && is_leased(scope, now) && now < line.end;
+  return scope.number == line.scope.number && is_leased(scope, now) && !line.is_stale &&
+         now < line.end;
 }
 
 CacheHolder::Miss CacheHolder::miss(const LineQuery& asked, ReaderId reader, Instant now) {
-  ++region_of(asked.region).counts.misses;
+  const bool has_waited = reader <= newest_reader_;
+  newest_reader_ = std::max(newest_reader_, reader);
   const auto current = current_.find(asked.line);
   if (current != current_.end()) {
     PendingFill& request = requests_.at(current->second);
-    if (request.query == asked.query) {
-      request.later.push_back(reader);
+    if (request.query == asked.query && (!has_waited || reader <= request.newest_reader)) {
+      request.readers.push_back(reader);
       return {current->second, false};
     }
-    // Two different queries have the same cache key (a hash collision). Invalidations find the
-    // request in flight through current_, where the new request now replaces the old one. The old
-    // request could miss an invalidation, so its response must not be cached.
+    // The request is too old for this reader, or has a different query (a hash collision).
+    // Invalidations find the request in flight through current_, where the new request now replaces
+    // the old one. The old request could miss an invalidation, so its response must not be cached.
     request.is_void = true;
   }
   const RequestId id = next_request_++;
@@ -83,8 +111,9 @@ CacheHolder::Miss CacheHolder::miss(const LineQuery& asked, ReaderId reader, Ins
                                     .region = asked.region,
                                     .query = std::string(asked.query),
                                     .sent = now,
-                                    .first = {reader},
-                                    .later = {}});
+                                    .is_refreshable = asked.is_refreshable,
+                                    .newest_reader = newest_reader_,
+                                    .readers = {reader}});
   current_.insert_or_assign(asked.line, id);
   return {id, true};
 }
@@ -105,7 +134,6 @@ CacheHolder::FillResult CacheHolder::filled(RequestId id, NodeId home, const Fil
                                             std::string_view answer, Instant now) {
   const PendingFill request = extract_request(id);
   region_of(request.region).counts.messages += home == self_ ? 0 : kMessagesEach;
-  FillResult result{request.first, request.later};
   if (fill.keep) {
     if (fill.lease > Duration()) {
       lend(leases_[lease_of(home)], {request.sent, fill.session, fill.lease});
@@ -117,7 +145,7 @@ CacheHolder::FillResult CacheHolder::filled(RequestId id, NodeId home, const Fil
     // lease's session number differs, which means that this node may have missed invalidations.
     if ((!request.is_void || MUTANT(cache_late_fills_are_kept)) &&  // [7]
         is_of_session) {                                            // [8]
-      keep(request, scope_of(lease, request.group), fill.left, answer);
+      keep(request, scope_of(lease, request.group), fill, answer);
     }
   }
   // Concurrent readers of a key share one request to the leader. For a reader that arrived after
@@ -127,37 +155,114 @@ CacheHolder::FillResult CacheHolder::filled(RequestId id, NodeId home, const Fil
   const auto line = lines_.find(request.line);
   const bool is_of_now =
       line != lines_.end() && is_good(line->second, now) && line->second.query == request.query;
-  if (is_of_now || MUTANT(cache_reads_join_earlier_ones)) {
-    result.served.insert(result.served.end(), result.again.begin(), result.again.end());
-    result.again.clear();
+  FillResult result;
+  for (const ReaderId reader : request.readers) {
+    if (reader <= request.newest_reader || is_of_now || MUTANT(cache_reads_join_earlier_ones)) {
+      result.served.push_back(reader);
+    } else {
+      result.again.push_back(reader);
+    }
   }
   return result;
 }
 
 CacheHolder::FillResult CacheHolder::failed(RequestId id) {
   const PendingFill request = extract_request(id);
-  return {request.first, request.later};
+  // The request had the timeout of its first reader. The others may have time left.
+  return {{request.readers.front()}, {request.readers.begin() + 1, request.readers.end()}};
 }
 
-void CacheHolder::keep(const PendingFill& request, uint32_t scope, Duration left,
+void CacheHolder::keep(const PendingFill& request, uint32_t scope, const FillHeader& fill,
                        std::string_view answer) {
+  const bool is_stale =
+      fill.is_stale ||                                                            // [6]
+      (request.invalidated > fill.number && !MUTANT(cache_late_fills_are_kept));  // [7]
+  if (request.is_refreshable) {
+    scopes_[scope].sent = request.sent;
+    scopes_[scope].time = fill.time;
+  } else if (is_stale) {
+    return;
+  }
   erase(request.line);
   Region& region = region_of(request.region);
-  const bool is_forever = left > Duration::seconds(100LL * 365 * 86'400);
   CacheLine& line = lines_[request.line];
   line.id = request.line;
   line.region = &region;
   line.scope = {scope, scopes_[scope].number};
-  if (is_forever) {
-    line.end = Instant::never();
-  } else {
-    line.end = request.sent + certain_part(left);
-  }
-  leases_[scopes_[scope].lease].renewals_left = kRenewalsUnused;
+  line.end = certain_end(request.sent, fill.left.micros());
   line.query = request.query;
   line.answer = answer;
+  line.number = std::max(fill.number, request.invalidated);
+  line.is_refreshable = request.is_refreshable;
+  leases_[scopes_[scope].lease].renewals_left = kRenewalsUnused;
   region.added(line);
+  if (is_stale) {
+    region.mark_stale(line);
+  }
   make_room(region);
+}
+
+// ---- refreshes ----------------------------------------------------------------------------------
+
+std::optional<CacheHolder::RefreshPoint> CacheHolder::begin_refresh(const LineQuery& asked,
+                                                                    ReaderId reader, Instant now) {
+  CacheLine* const line = find_leased(asked, now);
+  if (line == nullptr || !line->is_stale) {
+    return std::nullopt;
+  }
+  newest_reader_ = std::max(newest_reader_, reader);
+  line->unread_writes = 0;
+  return RefreshPoint{line->scope.number, line->number};
+}
+
+CacheHolder::RefreshStep CacheHolder::check_refresh(const LineQuery& asked, RefreshPoint point,
+                                                    Index applied, Instant now) {
+  const CacheLine* const line = find_leased(asked, now);
+  if (line == nullptr || line->scope.number != point.scope) {
+    return RefreshStep::kFetch;
+  }
+  const LeaseScope& scope = scopes_[line->scope.at];
+  if (includes(scope, point.number, applied)) {
+    return RefreshStep::kReadReplica;
+  }
+  const bool is_far_behind =
+      scope.notices.size() == kNoticesMax && applied < scope.notices.front().index;
+  return is_far_behind ? RefreshStep::kFetch : RefreshStep::kWait;
+}
+
+bool CacheHolder::finish_refresh(LineId id, const ReplicaResponse& response, Instant now) {
+  CacheLine& line = lines_.at(id);
+  const LeaseScope& scope = scopes_[line.scope.at];
+  const Instant end = certain_end(scope.sent, response.expires.micros() - scope.time.micros());
+  if (now >= end) {
+    return false;
+  }
+  count_hit(line);
+  if (line.is_stale && (includes(scope, line.number, response.applied) ||
+                        MUTANT(cache_refreshes_ignore_later_writes))) {  // [23]
+    line.end = end;
+    line.region->refresh(line, response.answer);
+    make_room(*line.region);
+  }
+  return true;
+}
+
+bool CacheHolder::includes(const LeaseScope& scope, uint64_t number, Index applied) {
+  const auto notice = std::ranges::lower_bound(scope.notices, number, {}, &AppliedNotice::number);
+  return notice != scope.notices.end() &&
+         (notice->index <= applied || MUTANT(cache_refreshes_from_lagging_replicas));  // [22]
+}
+
+void CacheHolder::on_notice(NodeId home, const AppliedNotice& notice) {
+  LeaseScope& scope = scopes_[scope_of(lease_of(home), notice.group)];
+  const bool is_late = !scope.notices.empty() && notice.number <= scope.notices.back().number;
+  if (notice.session != scope.session || is_late) {
+    return;
+  }
+  if (scope.notices.size() == kNoticesMax) {
+    scope.notices.erase(scope.notices.begin());
+  }
+  scope.notices.push_back(notice);
 }
 
 // ---- leases and invalidations -------------------------------------------------------------------
@@ -182,6 +287,7 @@ uint32_t CacheHolder::scope_of(uint32_t lease, GroupId group) {
   if (is_new || scope.session != leases_[lease].session) {
     scope.session = leases_[lease].session;
     scope.number = next_scope_++;
+    scope.notices.clear();
   }
   return place->second;
 }
@@ -213,27 +319,65 @@ void CacheHolder::lend(Lease& lease, const LeaseGrant& grant) {
   lease.end = grant.sent + with_margin(grant.lease);
 }
 
-void CacheHolder::invalidate(NodeId home, const Invalidation& invalidation) {
+InvalidationAck CacheHolder::invalidate(NodeId home, const Invalidation& invalidation) {
+  const uint32_t scope = scope_of(lease_of(home), invalidation.group);
   if (home != self_) {
-    count_invalidation(invalidation, lease_of(home));
+    count_invalidation(invalidation, scope);
   }
+  InvalidationAck acknowledgement{invalidation.number, invalidation.group};
   for (const LineId line : invalidation.lines) {
-    if (const auto found = lines_.find(line); found != lines_.end()) {
-      ++found->second.region->counts.invalidations;
-      erase(line);
+    const bool is_cached = invalidate_line(line, scope, invalidation);
+    const bool is_requested = invalidate_request(line, invalidation);
+    if (is_cached || is_requested) {
+      acknowledgement.kept.push_back(line);
     }
-    make_void(line);
   }
   if (invalidation.everything) {
-    const auto place = scope_places_.find({lease_of(home), invalidation.group});
-    if (place != scope_places_.end()) {
-      scopes_[place->second].number = next_scope_++;
-    }
+    scopes_[scope].number = next_scope_++;
     make_void(invalidation.group);
   }
+  return acknowledgement;
 }
 
-void CacheHolder::count_invalidation(const Invalidation& invalidation, uint32_t lease) {
+bool CacheHolder::invalidate_line(LineId id, uint32_t scope, const Invalidation& invalidation) {
+  const auto found = lines_.find(id);
+  if (found == lines_.end()) {
+    return false;
+  }
+  CacheLine& line = found->second;
+  const bool may_refresh =
+      invalidation.is_logged && line.is_refreshable && line.scope.number == scopes_[scope].number;
+  if (may_refresh && invalidation.number <= line.number &&
+      !MUTANT(cache_late_invalidations_count)) {
+    return true;  // the line already accounts for this write [25]
+  }
+  if (!line.is_stale) {
+    ++line.region->counts.invalidations;
+  }
+  if (!may_refresh || ++line.unread_writes >= kUnreadWritesMax) {
+    erase(id);
+    return false;
+  }
+  line.number = invalidation.number;
+  line.region->mark_stale(line);
+  return true;
+}
+
+bool CacheHolder::invalidate_request(LineId id, const Invalidation& invalidation) {
+  const auto current = current_.find(id);
+  if (current == current_.end()) {
+    return false;
+  }
+  PendingFill& request = requests_.at(current->second);
+  if (!invalidation.is_logged || !request.is_refreshable) {
+    make_void(id);
+    return false;
+  }
+  request.invalidated = std::max(request.invalidated, invalidation.number);
+  return true;
+}
+
+void CacheHolder::count_invalidation(const Invalidation& invalidation, uint32_t scope) {
   std::vector<Region*> regions;
   const auto add = [&regions](Region* region) {
     if (std::find(regions.begin(), regions.end(), region) == regions.end()) {
@@ -247,16 +391,15 @@ void CacheHolder::count_invalidation(const Invalidation& invalidation, uint32_t 
       add(&region_of(requests_.at(current->second).region));
     }
   }
-  const auto place = scope_places_.find({lease, invalidation.group});
-  if (invalidation.everything && place != scope_places_.end()) {
+  if (invalidation.everything) {
     for (auto& [number, region] : regions_) {
-      if (region.lines_of({place->second, scopes_[place->second].number}) != 0) {
+      if (region.lines_of({scope, scopes_[scope].number}) != 0) {
         add(&region);
       }
     }
   }
   for (Region* const region : regions) {
-    region->counts.messages += kMessagesEach;
+    region->counts.messages += kMessagesEach + (invalidation.is_logged ? 1 : 0);
   }
 }
 

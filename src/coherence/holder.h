@@ -6,11 +6,22 @@
 //   miss()            registers a reader, and says whether a new request must go to the home
 //   filled()          takes the response, and says which readers it serves and which must retry
 //   granted()         records a lease that a home has granted to this node
-//   invalidate()      drops lines; the caller then acknowledges the invalidation
+//   invalidate()      drops lines or marks them as stale, and returns the acknowledgement
+//   begin_refresh()   says which writes the reader of a stale line must wait for
+//   check_refresh()   says whether this node's replica has applied them
+//   finish_refresh()  takes the replica's response
 //
 // A line may be served only while this node has a valid lease from the line's home. Each lease
 // carries a session number. If this node fails to acknowledge an invalidation, the home changes
 // that number, and all lines that were cached under the old number become invalid.
+//
+// A read of a stale line is served from this node's replica. That is linearizable because:
+//   1. The home still counts this node as a holder. So while the lease is valid, it proposes no
+//      write of the key that this node does not know of, from an invalidation or from the fill.
+//   2. Thus every write that anybody had seen when the read arrived has a number up to the line's.
+//   3. An AppliedNotice that covers this number gives a log index that includes these writes [21].
+//      The read waits until the replica has applied it [22]. A replica has only committed writes.
+// Writes that begin later do not delay the read, but the line stays stale for later readers [23].
 //
 // All lines from the same home and group refer to one small record, a LeaseScope. Changing the
 // LeaseScope's number invalidates all of these lines in constant time.
@@ -23,6 +34,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -38,7 +50,7 @@ namespace quorate::coherence {
 
 class CacheHolder {
  public:
-  // Identifies a reader that waits for a response.
+  // Identifies a reader that waits for a response. Ids must increase in the order of arrival.
   using ReaderId = uint64_t;
   using RequestId = uint64_t;
 
@@ -47,6 +59,7 @@ class CacheHolder {
     LineId line;
     uint32_t region = 0;
     std::string_view query;
+    bool is_refreshable = false;  // for miss(): this node has a replica with the value
   };
   struct Miss {
     RequestId request = 0;
@@ -55,6 +68,17 @@ class CacheHolder {
   struct FillResult {
     std::vector<ReaderId> served;
     std::vector<ReaderId> again;  // readers that must retry; the response may be too old for them
+  };
+  // The writes that the reader of a stale line waits for.
+  struct RefreshPoint {
+    uint64_t scope = 0;   // the generation of the line's LeaseScope
+    uint64_t number = 0;  // the line's number when the reader arrived
+  };
+  enum class RefreshStep : uint8_t { kWait, kReadReplica, kFetch };
+  struct ReplicaResponse {
+    std::string answer;
+    Index applied;
+    Stamp expires = Stamp::never();
   };
 
   // `self` is this node's id. Requests for which this node is the leader are not counted as
@@ -65,7 +89,11 @@ class CacheHolder {
   // `now` was read from the clock after the client's request arrived; with an earlier time, an
   // expired lease could look valid.
   [[nodiscard]] const CacheLine* find(const LineQuery& asked, Instant now);
+  // A reader that has waited before, for a request or a refresh, is given a request that is certain
+  // to serve it. So a read needs at most two rounds.
   [[nodiscard]] Miss miss(const LineQuery& asked, ReaderId reader, Instant now);
+  // Must be called once for each read that is not a hit, however many rounds it needs.
+  void count_miss(uint32_t region) { ++region_of(region).counts.misses; }
   // Handles the response from the group leader `home`, and caches it if the response's header,
   // `fill`, allows that.
   [[nodiscard]] FillResult filled(RequestId request, NodeId home, const FillHeader& fill,
@@ -75,12 +103,23 @@ class CacheHolder {
   // retry.
   [[nodiscard]] FillResult failed(RequestId request);
 
+  // Returns nothing unless the line is stale and under a valid lease. REQUIRES: as for find().
+  [[nodiscard]] std::optional<RefreshPoint> begin_refresh(const LineQuery& asked, ReaderId reader,
+                                                          Instant now);
+  // `applied` is the applied index of this node's replica.
+  [[nodiscard]] RefreshStep check_refresh(const LineQuery& asked, RefreshPoint point, Index applied,
+                                          Instant now);
+  // Returns true, and counts a hit, unless the key may have expired on the leader.
+  // REQUIRES: check_refresh() has just returned kReadReplica.
+  [[nodiscard]] bool finish_refresh(LineId id, const ReplicaResponse& response, Instant now);
+
   // Handles a cache lease that the leader `home` has granted. The lease is ignored unless this
   // process has recently requested it. The reason is that the monotonic clock restarts at zero
   // after a reboot, so a lease that was meant for the previous process could appear to last far
   // into the future (rule 17 in docs/internals/cache.md).
   void granted(NodeId home, const LeaseGrant& grant);
-  void invalidate(NodeId home, const Invalidation& invalidation);
+  InvalidationAck invalidate(NodeId home, const Invalidation& invalidation);
+  void on_notice(NodeId home, const AppliedNotice& notice);
   // Returns the leaders that this node should ask to renew its cache lease: those whose cached
   // responses were read recently. Called once per heartbeat interval.
   [[nodiscard]] std::vector<NodeId> take_renewals(Instant now);
@@ -112,6 +151,11 @@ class CacheHolder {
     // A generation number. Each response cached from this leader and group stores a copy, and is
     // valid only while the copy matches. Changing the number thus invalidates all of them.
     uint64_t number = 0;
+    std::vector<AppliedNotice> notices = {};  // the newest of this session, ordered by number
+    // At the local time `sent`, the group's time was at most `time`. Refreshed lines compute their
+    // TTL from this pair, because this node's wall clock may be wrong.
+    Instant sent = {};
+    Stamp time = {};
   };
   struct PendingFill {
     GroupId group;
@@ -120,25 +164,36 @@ class CacheHolder {
     std::string query;
     Instant sent;
     bool is_void = false;  // the line was invalidated meanwhile, so do not cache the response
-    std::vector<ReaderId> first;  // readers that arrived before the request was sent
-    std::vector<ReaderId> later;
+    bool is_refreshable = false;
+    uint64_t invalidated = 0;    // the newest invalidation that did not make the request void
+    ReaderId newest_reader = 0;  // readers up to this one arrived before the request was sent
+    std::vector<ReaderId> readers;
   };
 
   static void lend(Lease& lease, const LeaseGrant& grant);
   [[nodiscard]] bool is_leased(const LeaseScope& scope, Instant now) const;
   [[nodiscard]] bool is_good(const CacheLine& line, Instant now) const;
+  // Returns the line if its lease is valid, even if it is stale or its TTL has run out.
+  [[nodiscard]] CacheLine* find_leased(const LineQuery& asked, Instant now);
+  void count_hit(CacheLine& line);
+  // True if the state at `applied` is known to include the writes up to `number`.
+  [[nodiscard]] static bool includes(const LeaseScope& scope, uint64_t number, Index applied);
+  // Both functions return true if this node remains a holder of the line.
+  [[nodiscard]] bool invalidate_line(LineId id, uint32_t scope, const Invalidation& invalidation);
+  [[nodiscard]] bool invalidate_request(LineId id, const Invalidation& invalidation);
   [[nodiscard]] uint32_t lease_of(NodeId home);
   [[nodiscard]] uint32_t scope_of(uint32_t lease, GroupId group);
-  void keep(const PendingFill& request, uint32_t scope, Duration left, std::string_view answer);
+  void keep(const PendingFill& request, uint32_t scope, const FillHeader& fill,
+            std::string_view answer);
   [[nodiscard]] PendingFill extract_request(RequestId id);
   void make_void(LineId line);
   void make_void(GroupId group);
   void erase(LineId id);
   void make_room(Region& region);
   [[nodiscard]] Region& region_of(uint32_t number);
-  // For the statistics: adds two messages (the invalidation and its acknowledgement) to each region
+  // For the statistics: adds the invalidation, its acknowledgement and its notice to each region
   // that the invalidation affects.
-  void count_invalidation(const Invalidation& invalidation, uint32_t lease);
+  void count_invalidation(const Invalidation& invalidation, uint32_t scope);
 
   const NodeId self_;
   std::unordered_map<LineId, CacheLine, LineHash> lines_;
@@ -153,6 +208,7 @@ class CacheHolder {
   // wait for this request instead of sending their own.
   std::unordered_map<LineId, RequestId, LineHash> current_;
   RequestId next_request_ = 1;
+  ReaderId newest_reader_ = 0;
 };
 
 }  // namespace quorate::coherence

@@ -57,11 +57,13 @@ void CacheHome::end(GroupId id, Instant now) {
 
 // ---- reads --------------------------------------------------------------------------------------
 
-std::optional<uint64_t> CacheHome::keep(GroupId id, LineId line, NodeId reader, Instant now) {
+std::optional<FillHeader> CacheHome::keep(GroupId id, LineId line, NodeId reader, Instant now,
+                                          ValueKind kind) {
   GroupDirectory& group = *group_at(id);
-  const bool is_changing = group.busy_wholly != 0 || group.busy.contains(line);
+  const bool is_changing = group.busy.contains(line) && !MUTANT(cache_keeps_during_a_write);
   const std::optional<size_t> place = place_of(reader);
-  if (!place.has_value() || (is_changing && !MUTANT(cache_keeps_during_a_write))) {
+  if (!place.has_value() || group.busy_wholly != 0 ||
+      (is_changing && kind == ValueKind::kUnlogged)) {
     return std::nullopt;  // a write in progress would make the cached value stale [6]
   }
   if (group.holders.size() >= options_.lines_max && !group.holders.contains(line)) {
@@ -72,20 +74,28 @@ std::optional<uint64_t> CacheHome::keep(GroupId id, LineId line, NodeId reader, 
     held_.push_back(id);
   }
   group.anybody |= bit_of(*place);
-  group.holders[line] |= bit_of(*place);
+  LineHolders& holders = group.holders[line];
+  holders.nodes |= bit_of(*place);
+  holders.filled = next_number_++;
+  if (is_changing) {
+    group.awaited[*place] = holders.filled;
+  }
   group.kept_at = now;
   HolderLease& peer = peers_[*place];
   peer.is_in_use = true;
-  return peer.session;
+  return FillHeader{
+      .keep = true, .session = peer.session, .number = holders.filled, .is_stale = is_changing};
 }
 
 // ---- writes -------------------------------------------------------------------------------------
 
-CacheHome::Ticket CacheHome::begin_write(GroupId id, TouchedLines touched, Instant now) {
+CacheHome::Ticket CacheHome::begin_write(GroupId id, TouchedLines touched, Instant now,
+                                         ValueKind kind) {
   if (touched.none()) {
     return 0;
   }
-  return open(id, {.touched = std::move(touched), .begun = now}, now);
+  const bool is_logged = kind == ValueKind::kLogged;
+  return open(id, {.touched = std::move(touched), .begun = now, .is_logged = is_logged}, now);
 }
 
 CacheHome::Ticket CacheHome::open(GroupId id, PendingWrite write, Instant now) {
@@ -99,7 +109,7 @@ CacheHome::Ticket CacheHome::open(GroupId id, PendingWrite write, Instant now) {
     ++group.busy[line];
     const auto holders = group.holders.find(line);
     if (holders != group.holders.end()) {
-      write.owed |= holders->second;
+      write.owed |= holders->second.nodes;
     }
   }
   write.owed &= group.anybody;  // nodes not in `anybody` have dropped all lines of the group
@@ -121,7 +131,12 @@ CacheHome::Ticket CacheHome::open(GroupId id, PendingWrite write, Instant now) {
     if (opened->owed != 0) {
       ++stats_.delayed;
     }
-    for_each_place(opened->owed, [&](size_t place) { send(id, *opened, place); });
+    for_each_place(opened->owed, [&](size_t place) {
+      send(id, *opened, place);
+      if (opened->is_logged) {
+        group.awaited[place] = ticket;
+      }
+    });
   }
   return ticket;
 }
@@ -154,7 +169,7 @@ void CacheHome::withdraw(GroupId id, Ticket ticket) {
   }
 }
 
-void CacheHome::applied(GroupId id, Index through) {
+std::vector<CacheHome::OutgoingNotice> CacheHome::applied(GroupId id, Index through) {
   GroupDirectory& group = *group_at(id);
   std::erase_if(group.writes, [&](const PendingWrite& write) {
     const bool is_applied = !write.index.none() && write.index <= through;
@@ -163,6 +178,29 @@ void CacheHome::applied(GroupId id, Index through) {
     }
     return is_applied;
   });
+  return make_notices(id, through);
+}
+
+std::vector<CacheHome::OutgoingNotice> CacheHome::make_notices(GroupId id, Index applied) {
+  GroupDirectory& group = *group_at(id);
+  if (group.awaited.empty()) {
+    return {};
+  }
+  // Writes need not finish in the order of their tickets, so stop before the oldest pending one.
+  const auto oldest = std::ranges::find_if(group.writes, &PendingWrite::is_logged);
+  uint64_t number = next_number_ - 1;
+  if (oldest != group.writes.end() && !MUTANT(cache_notices_cover_pending_writes)) {  // [21]
+    number = oldest->ticket - 1;
+  }
+  if (std::exchange(group.notified, number) == number) {
+    return {};
+  }
+  std::vector<OutgoingNotice> notices;
+  for (const auto& [place, awaited] : group.awaited) {
+    notices.push_back({peers_[place].node, {number, id, applied, peers_[place].session}});
+  }
+  std::erase_if(group.awaited, [number](const auto& each) { return each.second <= number; });
+  return notices;
 }
 
 // Called when a write was applied or withdrawn. Allows nodes to cache the affected keys again.
@@ -208,7 +246,7 @@ void CacheHome::resolve_writes(GroupId id, Instant now) {
     for_each_place(write.owed, [&](size_t place) {
       if (peers_[place].lease_end <= now) {
         give_up(place);
-        settled(group, write, place);
+        settled(group, write, place, {});
       }
     });
   }
@@ -216,8 +254,9 @@ void CacheHome::resolve_writes(GroupId id, Instant now) {
 }
 
 // Records that the write no longer has to wait for the node peers_[place], because that node has
-// stopped serving the affected values from its cache.
-void CacheHome::settled(GroupDirectory& group, PendingWrite& write, size_t place) {
+// stopped serving the affected values from its cache. It remains a holder of the lines in `kept`.
+void CacheHome::settled(GroupDirectory& group, PendingWrite& write, size_t place,
+                        std::vector<LineId> kept) {
   write.owed &= ~bit_of(place);
   if (write.touched.everything) {
     // The node has dropped all cached responses of the group, so no other pending write needs to
@@ -229,9 +268,16 @@ void CacheHome::settled(GroupDirectory& group, PendingWrite& write, size_t place
       other.owed &= ~bit_of(place);
     }
   }
+  std::sort(kept.begin(), kept.end());
   for (const LineId line : write.touched.lines) {
     const auto holders = group.holders.find(line);
-    if (holders != group.holders.end() && (holders->second &= ~bit_of(place)) == 0) {
+    if (holders == group.holders.end() || std::binary_search(kept.begin(), kept.end(), line)) {
+      continue;
+    }
+    // The node may have fetched the line again after it sent its acknowledgement.
+    const bool is_refilled = holders->second.filled > write.ticket &&
+                             !MUTANT(cache_acknowledgements_hide_fills);  // [24]
+    if (!is_refilled && (holders->second.nodes &= ~bit_of(place)) == 0) {
       group.holders.erase(holders);
     }
   }
@@ -359,19 +405,19 @@ void CacheHome::acknowledged(NodeId holder, const InvalidationAck& acknowledgeme
     const bool is_meant =
         write.ticket == acknowledgement.number || MUTANT(cache_any_acknowledgement_counts);  // [14]
     if (is_meant && (write.owed & bit_of(*place)) != 0) {
-      settled(*group, write, *place);
+      settled(*group, write, *place, acknowledgement.kept);
     }
   }
   end_drops(acknowledgement.group);
 }
 
 void CacheHome::send(GroupId id, const PendingWrite& write, size_t place) {
-  Invalidation invalidation{write.ticket, id, write.touched.everything};
+  Invalidation invalidation{write.ticket, id, write.touched.everything, {}, write.is_logged};
   if (!invalidation.everything) {
     const GroupDirectory& group = *group_at(id);
     for (const LineId line : write.touched.lines) {
       const auto holders = group.holders.find(line);
-      if (holders != group.holders.end() && (holders->second & bit_of(place)) != 0) {
+      if (holders != group.holders.end() && (holders->second.nodes & bit_of(place)) != 0) {
         invalidation.lines.push_back(line);
       }
     }

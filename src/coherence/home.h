@@ -8,7 +8,9 @@
 //   begin_write()  ->  Invalidations go out  ->  may_propose()  ->  proposed()  ->  applied()
 //                      acknowledged(), or the holder's lease has expired
 //
-// From begin_write() until applied(), no node may cache responses that the write may change.
+// From begin_write() until applied(), no node gets a valid line that the write may change. If the
+// write is logged, nodes may hold such lines as stale. applied() then tells them from which log
+// index on they may refresh these lines from their own replicas (holder.h).
 //
 // Numbers in brackets refer to the rules in docs/internals/cache.md, which also explains why each
 // rule is needed. The class is deterministic and has no clock: the caller passes in the time.
@@ -16,6 +18,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <optional>
 #include <unordered_map>
@@ -63,6 +66,12 @@ class CacheHome {
     NodeId to;
     Invalidation invalidation;
   };
+  struct OutgoingNotice {
+    NodeId to;
+    AppliedNotice notice;
+  };
+  // Logged values are in every replica of their group. Unlogged ones are only in the HomeStore.
+  enum class ValueKind : uint8_t { kUnlogged, kLogged };
   // Identifies a write that begin_write() has registered. The invalidation messages for the write
   // carry the same number. The ticket is zero if the write affects no cacheable data.
   using Ticket = uint64_t;
@@ -93,20 +102,21 @@ class CacheHome {
 
   // ---- reads ----------------------------------------------------------------------------------
   // Records that the node `reader` is about to cache the response with the id `line`. Returns the
-  // session number of the reader's lease, or nothing if the response must not be cached. The cached
-  // response is valid only until that number changes.
+  // header for the response, without its times, or nothing if the response must not be cached.
   // REQUIRES: watches(group) is true, the response was read from committed state, and this node is
   // certain that it is still the leader.
-  [[nodiscard]] std::optional<uint64_t> keep(GroupId group, LineId line, NodeId reader,
-                                             Instant now);
+  [[nodiscard]] std::optional<FillHeader> keep(GroupId group, LineId line, NodeId reader,
+                                               Instant now, ValueKind kind = ValueKind::kUnlogged);
 
   // ---- writes; only for groups for which watches() is true --------------------------------------
-  [[nodiscard]] Ticket begin_write(GroupId group, TouchedLines touched, Instant now);
+  [[nodiscard]] Ticket begin_write(GroupId group, TouchedLines touched, Instant now,
+                                   ValueKind kind = ValueKind::kUnlogged);
   [[nodiscard]] bool may_propose(GroupId group, Ticket ticket, Instant now);
   void proposed(GroupId group, Ticket ticket, Index index);
-  // Cancels a write that will not be proposed.
+  // Cancels a write that will not be proposed. For a logged write, call applied() afterwards.
   void withdraw(GroupId group, Ticket ticket);
-  void applied(GroupId group, Index through);
+  // Takes the group's applied index. Returns the notices for the nodes that may have stale lines.
+  std::vector<OutgoingNotice> applied(GroupId group, Index through);
 
   // ---- messages -------------------------------------------------------------------------------
   // Handles a lease renewal. Returns the grant, or nothing if the node gets no lease now. Also
@@ -139,17 +149,25 @@ class CacheHome {
     Instant begun = {};
     Index index = {};      // the write's log index; zero until it is proposed
     bool is_drop = false;  // not a real write: it only makes nodes drop their lines
+    bool is_logged = false;
+  };
+  struct LineHolders {
+    PeerMask nodes = 0;
+    uint64_t filled = 0;  // the number of the newest fill
   };
   struct GroupDirectory {
     bool leads = false;
     Instant writes_from;
     Instant kept_at;  // when a node was last allowed to cache a response of this group
-    std::unordered_map<LineId, PeerMask, LineHash> holders;
+    std::unordered_map<LineId, LineHolders, LineHash> holders;
     std::unordered_map<LineId, uint32_t, LineHash>
-        busy;                  // for each line, the number of unapplied writes
-    uint32_t busy_wholly = 0;  // unapplied writes that may change every line
-    PeerMask anybody = 0;      // nodes that may have cached any line of the group
-    std::vector<PendingWrite> writes;
+        busy;                          // for each line, the number of unapplied writes
+    uint32_t busy_wholly = 0;          // unapplied writes that may change every line
+    PeerMask anybody = 0;              // nodes that may have cached any line of the group
+    std::vector<PendingWrite> writes;  // ordered by ticket
+    // For each place that still needs a notice, the newest number that has made a line stale there.
+    std::map<size_t, uint64_t> awaited;
+    uint64_t notified = 0;  // the number of the last notice
   };
 
   [[nodiscard]] GroupDirectory* group_at(GroupId id) const {
@@ -163,7 +181,9 @@ class CacheHome {
   static void close(GroupDirectory& group, const PendingWrite& write);
   void drop_all(GroupId id, Instant now);
   void resolve_writes(GroupId id, Instant now);
-  static void settled(GroupDirectory& group, PendingWrite& write, size_t place);
+  [[nodiscard]] std::vector<OutgoingNotice> make_notices(GroupId id, Index applied);
+  static void settled(GroupDirectory& group, PendingWrite& write, size_t place,
+                      std::vector<LineId> kept);
   void give_up(size_t place);
   void end_drops(GroupId id);
   void note_waits(size_t place);

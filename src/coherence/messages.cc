@@ -20,19 +20,32 @@ void write(Writer& writer, const LeaseGrant& grant) {
   writer.varint(static_cast<uint64_t>(grant.lease.micros()));
 }
 
+void write(Writer& writer, const std::vector<LineId>& lines) {
+  writer.varint(lines.size());
+  for (const LineId line : lines) {
+    writer.u64(line.value());
+  }
+}
+
 void write(Writer& writer, const Invalidation& invalidation) {
   writer.u64(invalidation.number);
   writer.id(invalidation.group);
   writer.boolean(invalidation.everything);
-  writer.varint(invalidation.lines.size());
-  for (const LineId line : invalidation.lines) {
-    writer.u64(line.value());
-  }
+  write(writer, invalidation.lines);
+  writer.boolean(invalidation.is_logged);
 }
 
 void write(Writer& writer, const InvalidationAck& acknowledgement) {
   writer.u64(acknowledgement.number);
   writer.id(acknowledgement.group);
+  write(writer, acknowledgement.kept);
+}
+
+void write(Writer& writer, const AppliedNotice& notice) {
+  writer.u64(notice.number);
+  writer.id(notice.group);
+  writer.id(notice.index);
+  writer.u64(notice.session);
 }
 
 Instant read_instant(Reader& reader) {
@@ -56,19 +69,32 @@ void read(Reader& reader, LeaseGrant& grant) {
   grant.lease = read_duration(reader);
 }
 
+void read(Reader& reader, std::vector<LineId>& lines) {
+  lines.resize(reader.count(sizeof(uint64_t)));
+  for (LineId& line : lines) {
+    line = LineId(reader.u64());
+  }
+}
+
 void read(Reader& reader, Invalidation& invalidation) {
   invalidation.number = reader.u64();
   invalidation.group = reader.id<GroupId>();
   invalidation.everything = reader.boolean();
-  invalidation.lines.resize(reader.count(sizeof(uint64_t)));
-  for (LineId& line : invalidation.lines) {
-    line = LineId(reader.u64());
-  }
+  read(reader, invalidation.lines);
+  invalidation.is_logged = reader.boolean();
 }
 
 void read(Reader& reader, InvalidationAck& acknowledgement) {
   acknowledgement.number = reader.u64();
   acknowledgement.group = reader.id<GroupId>();
+  read(reader, acknowledgement.kept);
+}
+
+void read(Reader& reader, AppliedNotice& notice) {
+  notice.number = reader.u64();
+  notice.group = reader.id<GroupId>();
+  notice.index = reader.id<Index>();
+  notice.session = reader.u64();
 }
 
 template <class Each>
@@ -100,6 +126,7 @@ Result<Message> decode_message(std::string_view bytes) {
     case 1: return read_whole<LeaseGrant>(reader);
     case 2: return read_whole<Invalidation>(reader);
     case 3: return read_whole<InvalidationAck>(reader);
+    case 4: return read_whole<AppliedNotice>(reader);
     default: return Status(Code::kCorrupted, "a cache message has an unknown kind");
   }
 }
@@ -111,6 +138,9 @@ void encode(const FillHeader& fill, std::string& out) {
     writer.u64(fill.session);
     writer.varint(static_cast<uint64_t>(fill.left.micros()));
     writer.varint(static_cast<uint64_t>(fill.lease.micros()));
+    writer.u64(fill.number);
+    writer.boolean(fill.is_stale);
+    writer.stamp(fill.time);
   }
 }
 
@@ -122,6 +152,9 @@ Result<FillHeader> take_fill(std::string_view& bytes) {
     fill.session = reader.u64();
     fill.left = read_duration(reader);
     fill.lease = read_duration(reader);
+    fill.number = reader.u64();
+    fill.is_stale = reader.boolean();
+    fill.time = reader.stamp();
   }
   bytes = reader.rest();
   if (!reader.ok()) {

@@ -8,6 +8,7 @@
 //     |<-- LeaseGrant(sent, session) -|
 //     |<----- Invalidation #n --------|      before a write, and again with each renewal
 //     |------ InvalidationAck #n ---->|
+//     |<-- AppliedNotice #n, index ---|      after a write that went through the log
 #pragma once
 
 #include <cstdint>
@@ -40,23 +41,36 @@ struct LeaseGrant {
   bool operator==(const LeaseGrant&) const = default;
 };
 
-// Tells a node to drop cached responses. The node replies with an InvalidationAck that has the same
-// `number`.
+// Tells a node to stop serving cached responses. The node replies with an InvalidationAck that has
+// the same `number`.
 struct Invalidation {
   uint64_t number = 0;
   GroupId group;
   bool everything = false;  // all lines of the group
   std::vector<LineId> lines = {};
+  bool is_logged = false;  // an AppliedNotice follows, so the node may refresh `lines`
   bool operator==(const Invalidation&) const = default;
 };
 
 struct InvalidationAck {
   uint64_t number = 0;
   GroupId group;
+  std::vector<LineId> kept = {};  // lines for which the node needs further invalidations
   bool operator==(const InvalidationAck&) const = default;
 };
 
-using Message = std::variant<LeaseRequest, LeaseGrant, Invalidation, InvalidationAck>;
+// Tells a node that the group's state at `index` includes all logged writes with numbers up to
+// `number`, except those that were cancelled. So a later notice makes up for a lost one.
+struct AppliedNotice {
+  uint64_t number = 0;
+  GroupId group;
+  Index index;
+  uint64_t session = 0;  // the receiver's; numbers of different sessions are not comparable
+  bool operator==(const AppliedNotice&) const = default;
+};
+
+using Message =
+    std::variant<LeaseRequest, LeaseGrant, Invalidation, InvalidationAck, AppliedNotice>;
 
 void encode(const Message& message, std::string& out);
 [[nodiscard]] Result<Message> decode_message(std::string_view bytes);
@@ -67,7 +81,10 @@ struct FillHeader {
   bool keep = false;  // if false, do not cache, and ignore the other fields
   uint64_t session = 0;
   Duration left = CacheableResponse::kForever;
-  Duration lease = {};  // a new lease, from when the request was sent; zero if none
+  Duration lease = {};    // a new lease, from when the request was sent; zero if none
+  uint64_t number = 0;    // orders the read among the home's invalidations
+  bool is_stale = false;  // a write is in progress, so the line must be refreshed before a hit
+  Stamp time = {};        // the group's time at the read; only for logged values
   bool operator==(const FillHeader&) const = default;
 };
 

@@ -16,6 +16,9 @@ const Message kMessages[] = {
     Invalidation{9, GroupId(300), false, {LineId(1), LineId(~uint64_t{0})}},
     Invalidation{10, GroupId(1), true, {}},
     InvalidationAck{9, GroupId(300)},
+    Invalidation{11, GroupId(1), false, {LineId(1)}, true},
+    InvalidationAck{11, GroupId(1), {LineId(1)}},
+    AppliedNotice{11, GroupId(1), Index(4'000), 77},
 };
 
 TEST(cache_messages, every_message_round_trips) {
@@ -35,9 +38,10 @@ TEST(cache_messages, every_message_round_trips) {
 }
 
 TEST(cache_messages, the_cache_fill_header_precedes_the_response) {
-  const FillHeader fills[] = {{},
-                              {true, 5, Duration::millis(20), Duration::millis(150)},
-                              {true, 5, Duration::seconds(1), Duration()}};
+  const FillHeader fills[] = {
+      {},
+      {true, 5, Duration::millis(20), Duration::millis(150)},
+      {true, 5, Duration::seconds(1), Duration(), 12, true, Stamp::from_millis(3)}};
   for (const FillHeader& fill : fills) {
     std::string bytes;
     encode(fill, bytes);

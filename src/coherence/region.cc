@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/assert.h"
+
 namespace quorate::coherence {
 namespace {
 
@@ -53,9 +55,28 @@ void Region::was_read(CacheLine& line) {
   }
 }
 
+void Region::mark_stale(CacheLine& line) {
+  leave_scope(line);
+  line.is_stale = true;
+  queue_of(line).set_answer(line, {});
+}
+
+void Region::refresh(CacheLine& line, std::string_view answer) {
+  ASSERT(line.is_stale && by_scope_[line.scope.at].number == line.scope.number);
+  ++by_scope_[line.scope.at].lines;
+  line.is_stale = false;
+  queue_of(line).set_answer(line, std::string(answer));
+}
+
 void Region::removing(CacheLine& line) {
-  (line.queue == kSmall ? small_ : main_).remove(line);
-  if (lines_of(line.scope) != 0) {
+  queue_of(line).remove(line);
+  leave_scope(line);
+}
+
+LineQueue& Region::queue_of(const CacheLine& line) { return line.queue == kSmall ? small_ : main_; }
+
+void Region::leave_scope(const CacheLine& line) {
+  if (!line.is_stale && lines_of(line.scope) != 0) {
     --by_scope_[line.scope.at].lines;
   }
 }

@@ -20,6 +20,7 @@
 #include <cstdint>
 #include <deque>
 #include <string>
+#include <string_view>
 #include <unordered_map>
 #include <utility>
 #include <vector>
@@ -47,6 +48,10 @@ struct CacheLine {
   Instant end = Instant::never();  // when the cached data expires
   std::string query = {};          // the full query, compared on a hit in case `id` collides
   std::string answer = {};
+  uint64_t number = 0;    // the home's number of the fill, or of the newest invalidation since
+  bool is_stale = false;  // the line has no answer until it is refreshed
+  bool is_refreshable = false;
+  uint8_t unread_writes = 0;  // invalidations since the last read
 
   // Used only by the region's eviction policy.
   CacheLine* newer = nullptr;
@@ -74,6 +79,10 @@ class LineQueue {
     --count_;
     bytes_ -= line.bytes();
   }
+  void set_answer(CacheLine& line, std::string answer) {
+    bytes_ = bytes_ - line.answer.size() + answer.size();
+    line.answer.swap(answer);  // an assignment could keep the old buffer
+  }
   [[nodiscard]] CacheLine* oldest() const { return oldest_; }
   [[nodiscard]] size_t count() const { return count_; }
   [[nodiscard]] size_t bytes() const { return bytes_; }
@@ -94,10 +103,13 @@ class Region {
 
   void added(CacheLine& line);
   void was_read(CacheLine& line);
-  // Must be called before the cache entry is erased or changes its size.
+  // Both functions preserve the line's position in the eviction order.
+  void mark_stale(CacheLine& line);
+  void refresh(CacheLine& line, std::string_view answer);
+  // Must be called before the cache entry is erased.
   void removing(CacheLine& line);
   // A cache entry is valid only under the lease with which it was cached. Returns the number of
-  // entries for this lease and generation (see LeaseScopeRef).
+  // entries for this lease and generation (see LeaseScopeRef) that are not stale.
   [[nodiscard]] uint64_t lines_of(LeaseScopeRef scope) const {
     const bool is_known = scope.at < by_scope_.size() && by_scope_[scope.at].number == scope.number;
     if (!is_known) {
@@ -115,6 +127,8 @@ class Region {
  private:
   [[nodiscard]] bool is_full() const;
   [[nodiscard]] bool small_is_full() const;
+  [[nodiscard]] LineQueue& queue_of(const CacheLine& line);
+  void leave_scope(const CacheLine& line);
   void promote(CacheLine& line);
   void remember(LineId id);
 

@@ -33,7 +33,7 @@ struct RegionStats {
   uint64_t evictions = 0;
   uint64_t invalidations = 0;  // cached responses that a write has invalidated
   // Messages between this node and the group leaders, in both directions: misses, invalidations,
-  // and the responses to both. Each message is counted at only one node.
+  // the responses to both, and notices. Each message is counted at only one node.
   uint64_t messages = 0;
 };
 
@@ -51,6 +51,7 @@ struct NodeCacheStats {
   std::map<uint32_t, RegionStats> regions;
   HomeStats home;
   uint64_t acknowledgements = 0;  // invalidations that this node acknowledged
+  uint64_t refreshes = 0;         // hits on stale lines, which this node's replicas have served
   uint64_t lost_writes = 0;       // write-back values that were never saved
 };
 

@@ -34,10 +34,8 @@ class Trio : private LeadershipCheck {
       return line->answer;
     }
     const CacheHolder::Miss miss = holder(node).miss(kKey, node, now_);
-    const std::optional<uint64_t> session = home_.keep(kWalked, kKey.line, NodeId(node), now_);
-    (void)holder(node).filled(miss.request, kHomeNode,
-                              {.keep = session.has_value(), .session = session.value_or(0)}, value_,
-                              now_);
+    const std::optional<FillHeader> fill = home_.keep(kWalked, kKey.line, NodeId(node), now_);
+    (void)holder(node).filled(miss.request, kHomeNode, *fill, value_, now_);
     messages_ += 2;
     return value_;
   }
@@ -123,11 +121,11 @@ class Owned : private LeadershipCheck {
     CacheHolder& holder = holders_.at(node);
     const CacheHolder::Miss miss = holder.miss(kKey, 1, now_);
     (void)home_.renew(NodeId(node), {now_}, now_, *this);
-    const std::optional<uint64_t> session = home_.keep(kWalked, kKey.line, NodeId(node), now_);
+    const std::optional<FillHeader> fill = home_.keep(kWalked, kKey.line, NodeId(node), now_);
     store_.was_given(kWalked, request);
     (void)holder.filled(miss.request, kHomeNode,
-                        {.keep = true, .session = *session, .lease = Duration::millis(150)}, value,
-                        now_);
+                        {.keep = true, .session = fill->session, .lease = Duration::millis(150)},
+                        value, now_);
     return value;
   }
   // Shows the states of nodes 1 to 3.

@@ -51,6 +51,18 @@ def test_every_node_returns_the_newest_value(shared):
     assert hits[0] > 0, "two of three nodes do not lead the group, and read from their memory"
 
 
+@pytest.mark.parametrize("ttl", [None, 600])
+def test_a_key_stays_cached_while_it_is_being_written(shared, ttl):
+    each = caches_of_each_node(shared, f"hot-{ttl}".lower())
+    each[0].configure(entries_max=10)
+    for number in range(40):
+        each[number % len(each)].put("k", str(number), ttl=ttl)
+        assert [cache.get("k") for cache in each] == [str(number).encode()] * len(each)
+    _, *followers = sorted(each[0].stats()["nodes"], key=lambda node: node["hits"])
+    for node in followers:
+        assert node["hits"] + node["misses"] == 40 and node["hits"] >= 20, node
+
+
 def test_a_redis_write_is_visible_in_the_cache_of_every_node(shared):
     node = next(iter(shared.nodes.values()))
     with redis.Redis(port=node.resp) as client, cache_of(shared) as cache:
@@ -213,7 +225,7 @@ def test_statistics_are_per_region_and_per_node(shared):
         assert len(readers) >= len(each) - 1, "all but the leader of the key read by messages"
         for node in readers:
             assert node["hits"] >= 1 and node["invalidations"] >= 1
-            assert node["messages"] >= 6, "two misses, an invalidation, and the answers"
+            assert node["messages"] >= 5, "a miss, an invalidation, their responses, and a notice"
             assert all(node[state] <= node["entries"] for state in STATES)
         assert sum(node["messages"] for node in unread.stats()["nodes"]) == 0
 

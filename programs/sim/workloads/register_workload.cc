@@ -329,7 +329,9 @@ void RegisterWorkload::read_cached(const Request& request, const AttemptId& atte
   kv::encode(kv::Get{.key = name}, body);
   const state::Query query{
       group_of(request.key), state::ServiceId::kKv, {}, body, cluster_.plan().attempt};
-  cluster_.node(attempt.node)->cache().read({query, service::cache::line_of({}, name)}, done);
+  coherence::CacheFront& cache = cluster_.node(attempt.node)->cache();
+  cache.set_region(0, {.entries_max = cluster_.plan().cache_lines});  // lost in a restart
+  cache.read({query, service::cache::line_of({}, name)}, done);
 }
 
 // ---- through a Redis connection -----------------------------------------------------------------

@@ -436,6 +436,7 @@ void Cluster::collect_counters(const node::Node& node) {
     world_.count("cache_evicted", region.evictions);
   }
   world_.count("cache_invalidated", cached.acknowledgements);
+  world_.count("cache_refreshed", cached.refreshes);
   world_.count("cache_write_delayed", cached.home.delayed);
   world_.count("cache_holder_given_up", cached.home.given_up);
   if (cached.home.longest_wait > plan_.lease + raft::Options().heartbeat_interval &&

@@ -47,6 +47,7 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"think", &plan.think},
       {"reads_percent", &plan.reads_percent},
       {"cached_percent", &plan.cached_percent},
+      {"cache_lines", &plan.cache_lines},
       {"unlogged_clients", &plan.unlogged_clients},
       {"write_back_clients", &plan.write_back_clients},
       {"idle_percent", &plan.idle_percent},

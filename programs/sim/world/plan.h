@@ -55,8 +55,9 @@ struct SimulationPlan {
   uint64_t value_bytes = 100;  // mean padding of a value
   Duration think = Duration::millis(20);
   uint64_t reads_percent = 40;
-  uint64_t cached_percent = 0;  // share of the reads that use the node's cache
-  uint64_t idle_percent = 0;    // share of the time in which all clients are idle
+  uint64_t cached_percent = 0;     // share of the reads that use the node's cache
+  uint64_t cache_lines = 100'000;  // the capacity of each node's cache for those reads
+  uint64_t idle_percent = 0;       // share of the time in which all clients are idle
   // The number of clients for each workload in workloads/. Zero disables the workload.
   uint64_t unlogged_clients = 0;  // needs cached_percent
   uint64_t write_back_clients = 0;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Model of the cache protocol in docs/internals/cache.md. Needs spin. To check it, in less than a minute:
+ * Model of the cache protocol in docs/internals/cache.md. Needs spin. To check it:
  *   spin -a -DTERMS=2 -DL=1 cache.pml && gcc -O2 -w -DSAFETY -DBFS -DNOREDUCE -o pan pan.c && ./pan -m200000 -w25
  * "errors: 0" means that no reachable state breaks a rule. Options of the first command:
  *   -DTERMS=n    terms of the group: n - 1 changes of its leader      -DL=n      length of a lease in ticks
@@ -9,6 +9,7 @@
  *
  * Three nodes, one key, two writes. Each step of the loop at the end is one step of one node. Messages may be late, lost,
  * repeated and reordered: a message that nobody receives is a step that is not taken. Time is a step that lowers all timers.
+ * Node 2 may keep an invalidated line as stale, and refresh it from its replica. The other nodes always drop theirs.
  * Drift: timers hold real time in the worst case, the longest for a holder and the shortest for a home that waits. With
  * enough margin both are L ticks. Leases arrive at once, because a late one only has less time left. */
 #ifndef BREAK
@@ -54,6 +55,14 @@ byte fill[3];           /* value + 1 of a fill on its way */
 byte fill_from[3];
 byte fill_session[3];
 
+/* ---- refreshes; the number of write w is w ---- */
+#define R 2             /* the node that refreshes */
+byte commits = 0;       /* the commit index */
+byte notice[3];         /* the index in the first notice that covers write w; 0: not sent yet */
+byte need = 0;          /* the newest write that has made the line stale; 0: not stale */
+byte fill_need = 0;     /* the same for the fill on its way */
+bool kept[3];           /* the node remains a holder when it has acknowledged write w */
+
 /* ---- linearizability ----
  * Bit (4 * pending + current) of `worlds` is set if the history so far can be explained by a register that holds
  * `current` while the writes in the bit set `pending` have begun and have not taken effect. No bit left: no
@@ -71,8 +80,9 @@ short worlds = 1;
 #define PENDING(w)  (phase[w] == 1 || phase[w] == 2)
 #define BUSY        (PENDING(1) || PENDING(2))
 #define OWES(n)     HAS(owed[1] | owed[2], n)
-#define DROP(n)     line[n] = 0; from[n] = 0
-#define NO_FILL(n)  fill[n] = 0; fill_from[n] = 0; fill_session[n] = 0
+#define DROP(n)     line[n] = 0; from[n] = 0; need = (n == R -> 0 : need)
+#define NO_FILL(n)  fill[n] = 0; fill_from[n] = 0; fill_session[n] = 0; fill_need = (n == R -> 0 : fill_need)
+#define RAISE(x, w) x = (x > w && BREAK != 25 -> x : w)
 
 /* ---- steps of a holder ---- */
 #define RESTART(n) d_step { (line[n] + fill[n] + lease[n] + lease[3 + n] + lease[6 + n] > 0) -> \
@@ -96,32 +106,50 @@ short worlds = 1;
   sharers[h] = WITHOUT(sharers[h], n); TIDY }
 
 /* ---- steps of lines and writes ---- */
-#define HIT(n) d_step { line[n] != 0 && (lease[from[n] * 3 + n] > 0 || BREAK == 1) -> \
+#define HIT(n) d_step { line[n] != 0 && (n != R || need == 0) && (lease[from[n] * 3 + n] > 0 || BREAK == 1) -> \
   printf("node %d: hit, value %d\n", n, line[n] - 1); READ(line[n] - 1) }
 #define EVICT(n) d_step { line[n] != 0 -> printf("node %d: evicts\n", n); DROP(n); TIDY }
 #define INSTALL(n) d_step { fill[n] != 0 && (fill_session[n] == session[fill_from[n] * 3 + n] || BREAK == 8) -> \
-  printf("node %d: receives the fill %d\n", n, fill[n] - 1); line[n] = fill[n]; from[n] = fill_from[n]; NO_FILL(n); TIDY }
+  printf("node %d: receives the fill %d\n", n, fill[n] - 1); line[n] = fill[n]; from[n] = fill_from[n]; \
+  need = (n == R -> fill_need : need); NO_FILL(n); TIDY }
 #define INVALIDATE(n, w) d_step { phase[w] == 1 && HAS(owed[w], n) && !HAS(acks[w], n) -> \
   printf("node %d: receives the invalidation for write %d, acknowledges\n", n, w); \
   if :: line[n] != 0 && from[n] == home -> DROP(n) :: else fi; \
   if :: BREAK != 7 -> NO_FILL(n) :: else fi; \
   acks[w] = acks[w] | (1 << n); late = (BREAK == 14 -> acks[1] | late : 0); TIDY }
-#define ANSWER(n) d_step { LAWFUL && n != home && fill[n] == 0 && (!BUSY || BREAK == 6) -> \
+/* A stale line has no value, which is written as 1. */
+#define MARK(w) d_step { phase[w] == 1 && HAS(owed[w], R) && !HAS(acks[w], R) && CARRIES(home, R) -> \
+  printf("node %d: receives the invalidation for write %d, keeps the line as stale\n", R, w); \
+  if :: line[R] != 0 && from[R] == home -> line[R] = 1; RAISE(need, w) :: else -> DROP(R) fi; \
+  if :: fill[R] != 0 && BREAK != 7 -> fill[R] = 1; RAISE(fill_need, w) :: else fi; \
+  acks[w] = acks[w] | (1 << R); kept[w] = true; TIDY }
+/* The replica may be at any committed index i. A read that waits for a refresh needs no step of its own. If its notice was
+ * sent before it arrived, it is a REFRESH and a HIT. Otherwise it gets a value that was the newest at some time of its wait. */
+#define AWAITED (BREAK == 23 -> notice[1] : notice[need])
+#define REFRESH(i) d_step { need != 0 && AWAITED != 0 && i <= commits && (i >= AWAITED || BREAK == 22) -> \
+  printf("node %d: refreshes the line from index %d\n", R, i); \
+  line[R] = 1 + (i == commits -> value : (i == 0 -> 0 : 3 - value)); need = 0 }
+#define REFILLED(w) kept[w] = kept[w] || (HAS(owed[w], R) && BREAK != 24)
+#define ANSWER(n) d_step { LAWFUL && n != home && fill[n] == 0 && (!BUSY || n == R || BREAK == 6) -> \
   printf("home %d: answers node %d with value %d, to be kept\n", home, n, value); READ(value); \
-  sharers[home] = sharers[home] | (1 << n); fill[n] = value + 1; fill_from[n] = home; fill_session[n] = 1 + given[home * 3 + n]; TIDY }
+  sharers[home] = sharers[home] | (1 << n); fill[n] = value + 1; fill_from[n] = home; fill_session[n] = 1 + given[home * 3 + n]; \
+  if :: n == R && BUSY && BREAK != 6 -> fill[R] = 1; fill_need = (phase[2] != 0 -> 2 : 1); REFILLED(1); REFILLED(2) :: else fi; TIDY }
 #define BEGIN(w) d_step { up && phase[w] == 0 && (w == 1 || phase[w - 1] != 0) -> \
   printf("home %d: write %d begins, invalidations go out\n", home, w); \
   phase[w] = 1; owed[w] = (BREAK == 4 -> 0 : sharers[home]); BEGUN(w) }
-#define SETTLED(n, w) owed[w] = WITHOUT(owed[w], n); acks[w] = WITHOUT(acks[w], n); sharers[home] = WITHOUT(sharers[home], n)
+#define SETTLED(n, w) owed[w] = WITHOUT(owed[w], n); acks[w] = WITHOUT(acks[w], n); \
+  if :: n == R && kept[w] -> kept[w] = false :: else -> sharers[home] = WITHOUT(sharers[home], n) fi
 #define ACK(n, w) d_step { phase[w] == 1 && HAS(acks[w], n) -> \
   printf("home %d: node %d has acknowledged write %d\n", home, n, w); SETTLED(n, w); TIDY }
 #define SKIP(n, w) d_step { phase[w] == 1 && up && HAS(owed[w], n) && over[home * 3 + n] == 0 -> \
   printf("home %d: write %d no longer waits for node %d, whose lease is over\n", home, w, n); \
-  SETTLED(n, w); given[home * 3 + n] = given[home * 3 + n] + (BREAK != 10); TIDY }
+  kept[w] = kept[w] && n != R; SETTLED(n, w); given[home * 3 + n] = given[home * 3 + n] + (BREAK != 10); TIDY }
 #define PROPOSE(w) d_step { phase[w] == 1 && up && owed[w] == 0 && (wait == 0 || BREAK == 11) -> \
   printf("home %d: proposes write %d\n", home, w); phase[w] = 2 }
 #define COMMIT(w) d_step { phase[w] == 2 && up -> printf("home %d: write %d is committed and acknowledged\n", home, w); \
-  phase[w] = 3; value = w; ENDED(w) }
+  phase[w] = 3; value = w; commits++; ENDED(w); \
+  notice[1] = (w == 1 -> commits : notice[1]); \
+  notice[2] = (notice[2] == 0 && phase[2] != 0 && (!BUSY || BREAK == 21) -> commits : notice[2]) }
 #if BREAK == 13
 byte stale = 9;
 #define DEPOSED stale = value
@@ -131,8 +159,8 @@ byte stale = 9;
 #ifndef DEPOSED
 #define DEPOSED skip
 #endif
-#define LEAVE(w) if :: phase[w] == 2 -> phase[w] = 4; value = w \
-                    :: PENDING(w) -> phase[w] = 4; owed[w] = 0; acks[w] = 0 :: else fi
+#define LEAVE(w) if :: phase[w] == 2 -> phase[w] = 4; value = w; commits++ \
+                    :: PENDING(w) -> phase[w] = 4; owed[w] = 0; acks[w] = 0; kept[w] = false :: else fi
 #define ANEW(h, n) given[h * 3 + n] = given[h * 3 + n] + (SHARES(h, n) && BREAK != 15)
 /* The first successor is node 0 or 1: nodes 1 and 2 are alike until then. */
 #define ELECT(h) atomic { term < TERMS && (gave_up || loyal == 0) && (term > 1 || h < 2) -> \
@@ -162,7 +190,7 @@ byte stale = 9;
 
 active proctype system() {
   do
-  EACH(HIT) EACH(EVICT) EACH(INSTALL) EACH(RESTART) PAIR(GRANT) PAIR(PART) EACH(ELECT)
+  EACH(HIT) EACH(EVICT) EACH(INSTALL) EACH(RESTART) PAIR(GRANT) PAIR(PART) EACH(ELECT) EACH(REFRESH) :: MARK(1) :: MARK(2)
   EACH(ANSWER) BOTH(INVALIDATE) BOTH(ACK) BOTH(SKIP) :: BEGIN(1) :: BEGIN(2) :: PROPOSE(1) :: PROPOSE(2) :: COMMIT(1) :: COMMIT(2)
   :: d_step { LAWFUL -> printf("home %d: reads %d\n", home, value); READ(value) }
   :: d_step { up && !gave_up && loyal < L -> printf("home %d: a quorum answers\n", home); loyal = L }

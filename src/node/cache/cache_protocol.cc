@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/cache/cache_protocol.h"
 
+#include <algorithm>
+#include <optional>
 #include <type_traits>
 #include <utility>
 
@@ -21,7 +23,10 @@ CacheProtocol::CacheProtocol(CacheProtocolHost& ports, state::Proposer& proposer
              .first_number = mix64(settings.incarnation)}),
       calls_(ports, home_, settings.self,
              [this](GroupId group, const coherence::CacheableResponse& answer, NodeId reader) {
-               return may_keep(reader) ? fill(group, answer, reader) : coherence::FillHeader();
+               if (!may_keep(reader)) {
+                 return coherence::FillHeader();
+               }
+               return fill(group, answer, reader, coherence::CacheHome::ValueKind::kUnlogged);
              }) {}
 
 // ---- reads --------------------------------------------------------------------------------------
@@ -52,7 +57,61 @@ void CacheProtocol::read(const coherence::CacheableRead& read, state::Done done)
   const coherence::CacheHolder::ReaderId id = next_reader_++;
   readers_.emplace(id, WaitingReader{read, std::string(read.query.body), now + read.query.timeout,
                                      std::move(done)});
-  ask(id);
+  std::optional<coherence::CacheHolder::RefreshPoint> point;
+  {
+    const coherence::CacheLockGuard held(settings_.exclusion);
+    point = holder_.begin_refresh(readers_.at(id).line(), id, now);
+  }
+  if (!point.has_value()) {
+    return on_miss(id);
+  }
+  // The notice may be lost, or the write stalled. The reader must then have time left for a fetch.
+  refresh({id, *point, now + std::min(settings_.lease, read.query.timeout / 2)});
+}
+
+void CacheProtocol::refresh(const WaitingRefresh& waiting) {
+  using Step = coherence::CacheHolder::RefreshStep;
+  const WaitingReader& reader = readers_.at(waiting.reader);
+  const GroupId group = reader.read.query.group;
+  const Instant now = ports_.now();
+  Step step = Step::kFetch;
+  std::optional<coherence::CacheHolder::ReplicaResponse> response;
+  if (const std::optional<Index> applied = ports_.applied(group)) {
+    const coherence::CacheLockGuard held(settings_.exclusion);
+    step = holder_.check_refresh(reader.line(), waiting.point, *applied, now);
+    if (step == Step::kReadReplica) {
+      response = ports_.read_replica(reader.query());
+    }
+    if (response.has_value() && !holder_.finish_refresh(reader.read.line, *response, now)) {
+      step = Step::kFetch;
+    }
+  }
+  if (step == Step::kReadReplica && response.has_value()) {
+    ++refreshed_;
+    auto served = readers_.extract(waiting.reader);
+    served.mapped().done(Status(), response->answer,
+                         state::AnswerOrigin{group, {}, {}, settings_.self});
+  } else if (step == Step::kFetch || now >= waiting.fetch_at) {
+    on_miss(waiting.reader);
+  } else {
+    refreshes_[group].push_back(waiting);
+  }
+}
+
+void CacheProtocol::resume_refreshes(GroupId group) {
+  // The readers are taken out first, because their callbacks may start new reads.
+  if (const auto taken = refreshes_.extract(group)) {
+    for (const WaitingRefresh& waiting : taken.mapped()) {
+      refresh(waiting);
+    }
+  }
+}
+
+state::Query CacheProtocol::WaitingReader::query() const {
+  state::Query whole = read.query;
+  whole.body = body;
+  whole.mode = {};
+  return whole;
 }
 
 bool CacheProtocol::hit(const coherence::CacheableRead& read, std::string& answer) {
@@ -94,22 +153,31 @@ void CacheProtocol::change(const state::Query& request, state::Done done) {
   }
 }
 
+void CacheProtocol::on_miss(coherence::CacheHolder::ReaderId id) {
+  {
+    const coherence::CacheLockGuard held(settings_.exclusion);
+    holder_.count_miss(readers_.at(id).read.region);
+  }
+  ask(id);
+}
+
 void CacheProtocol::ask(coherence::CacheHolder::ReaderId id) {
   const WaitingReader& reader = readers_.at(id);
-  state::Query query = reader.read.query;
-  query.body = reader.body;
+  state::Query query = reader.query();
+  coherence::CacheHolder::LineQuery line = reader.line();
+  line.is_refreshable =
+      query.service != coherence::State::kService && ports_.applied(query.group).has_value();
   const Instant now = ports_.now();
   coherence::CacheHolder::Miss miss;
   {
     const coherence::CacheLockGuard held(settings_.exclusion);
-    miss = holder_.miss({query.group, reader.read.line, reader.read.region, query.body}, id, now);
+    miss = holder_.miss(line, id, now);
   }
   // Concurrent misses on the same cache entry share one request to the leader.
   if (!miss.is_new) {
     return;
   }
-  query.mode = {};
-  query.timeout = reader.deadline - now;
+  query.timeout = std::max(reader.deadline - now, Duration());
   ports_.fetch(query, lifetime_.guard([this, request = miss.request](
                                           const Status& status, std::string_view answer,
                                           const state::AnswerOrigin& origin) {
@@ -158,24 +226,31 @@ void CacheProtocol::on_fetched(coherence::CacheHolder::RequestId request, const 
 // ---- lines that other nodes cache ---------------------------------------------------------------
 
 coherence::FillHeader CacheProtocol::fill(GroupId group, const coherence::CacheableResponse& answer,
-                                          NodeId reader) {
+                                          NodeId reader, coherence::CacheHome::ValueKind kind) {
   const Instant now = ports_.now();
-  coherence::FillHeader fill;
+  Duration lease;
   // A cached response is valid only within the lease session whose number it carries. Granting a
   // lease may start a new session, so do that first, before recording that `reader` caches the
   // response.
   if (!home_.is_leased(reader, now)) {
     const std::optional<coherence::LeaseGrant> grant = home_.renew(reader, {}, now, ports_);
-    fill.lease = grant.has_value() ? grant->lease : Duration();
+    lease = grant.has_value() ? grant->lease : Duration();
   }
-  const std::optional<uint64_t> session = home_.keep(group, answer.line, reader, now);
-  if (!session.has_value()) {
+  std::optional<coherence::FillHeader> fill = home_.keep(group, answer.line, reader, now, kind);
+  if (!fill.has_value()) {
     return {};
   }
-  fill.keep = true;
-  fill.session = *session;
-  fill.left = answer.left;
-  return fill;
+  fill->lease = lease;
+  fill->left = answer.left;
+  return *fill;
+}
+
+bool CacheProtocol::send_notices(GroupId group, Index applied) {
+  const std::vector<coherence::CacheHome::OutgoingNotice> notices = home_.applied(group, applied);
+  for (const auto& [to, notice] : notices) {
+    send(to, notice);
+  }
+  return !notices.empty();
 }
 
 state::Done CacheProtocol::without_keeping(state::Done done) {
@@ -225,6 +300,11 @@ void CacheProtocol::tell_unsaved() {
 }
 
 void CacheProtocol::advance() {
+  for (const auto& [group, readers] : std::exchange(refreshes_, {})) {
+    for (const WaitingRefresh& waiting : readers) {
+      refresh(waiting);
+    }
+  }
   if (!calls_.empty()) {
     calls_.advance_all();
     send_out();
@@ -253,12 +333,19 @@ void CacheProtocol::handle(NodeId from, const coherence::Message& message) {
     const coherence::CacheLockGuard held(settings_.exclusion);
     holder_.granted(from, *grant);
   } else if (const auto* const invalidation = std::get_if<coherence::Invalidation>(&message)) {
+    coherence::InvalidationAck acknowledgement;
     {
       const coherence::CacheLockGuard held(settings_.exclusion);
-      holder_.invalidate(from, *invalidation);
+      acknowledgement = holder_.invalidate(from, *invalidation);
     }
     ++acknowledgements_;
-    send(from, coherence::InvalidationAck{invalidation->number, invalidation->group});
+    send(from, std::move(acknowledgement));
+  } else if (const auto* const notice = std::get_if<coherence::AppliedNotice>(&message)) {
+    {
+      const coherence::CacheLockGuard held(settings_.exclusion);
+      holder_.on_notice(from, *notice);
+    }
+    resume_refreshes(notice->group);
   } else if (const auto* const answer = std::get_if<coherence::InvalidationAck>(&message)) {
     home_.acknowledged(from, *answer);
     ports_.go_on(answer->group);
@@ -304,6 +391,7 @@ coherence::NodeCacheStats CacheProtocol::stats() const {
   calls_.store().add_stats(stats.regions);
   stats.home = home_.stats();
   stats.acknowledgements = acknowledgements_;
+  stats.refreshes = refreshed_;
   stats.lost_writes = calls_.store().lost_writes();
   return stats;
 }

@@ -5,6 +5,7 @@
 // node leads, which other nodes have cached what.
 //
 //   read() --> Holder --hit--> done
+//                |--stale line--> wait for the write --> this node's replica --> done
 //                |
 //               miss --> fetch: a query to the leader --> ReadPath::serve() --> fill()
 //                                                              |
@@ -16,9 +17,11 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <vector>
 
 #include "base/ids.h"
 #include "base/lifetime.h"
@@ -81,7 +84,12 @@ class CacheProtocol final : public coherence::CacheFront {
   // a valid lease, and the group's writes invalidate cached copies (CacheHome::watches()).
   [[nodiscard]] coherence::FillHeader fill(GroupId group,
                                            const coherence::CacheableResponse& answer,
-                                           NodeId reader);
+                                           NodeId reader, coherence::CacheHome::ValueKind kind);
+  // Tells the nodes with stale lines of the group which writes are included in its state at
+  // `applied`. Returns true if there are such nodes. REQUIRES: CacheHome::watches().
+  [[nodiscard]] bool send_notices(GroupId group, Index applied);
+  // Retries the reads that wait for this node's replica of the group.
+  void resume_refreshes(GroupId group);
   // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as
   // not cacheable: that leader does not know which node asked, and so could not invalidate that
   // node's cached copy.
@@ -94,10 +102,10 @@ class CacheProtocol final : public coherence::CacheFront {
   // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
   // has lost the leadership.
   void restart(GroupId group, Term term, Instant now);
-  // Retries the requests that handle_call() could not finish yet. Called on every tick, because a
-  // request may be waiting for a cache lease to expire.
+  // Retries the requests that handle_call() could not finish yet, and the reads of stale lines.
+  // Called on every tick, because their waits also end with time.
   void advance();
-  [[nodiscard]] bool has_calls() const { return !calls_.empty(); }
+  [[nodiscard]] bool has_calls() const { return !calls_.empty() || !refreshes_.empty(); }
   // Renews this node's cache leases with the leaders from which it has cached responses. Called
   // once per heartbeat interval.
   void renew_leases();
@@ -111,6 +119,17 @@ class CacheProtocol final : public coherence::CacheFront {
     std::string body;
     Instant deadline;
     state::Done done;
+
+    [[nodiscard]] state::Query query() const;
+    [[nodiscard]] coherence::CacheHolder::LineQuery line() const {
+      return {read.query.group, read.line, read.region, body};
+    }
+  };
+  // A reader of a stale line.
+  struct WaitingRefresh {
+    coherence::CacheHolder::ReaderId reader = 0;
+    coherence::CacheHolder::RefreshPoint point;
+    Instant fetch_at;  // when the reader stops waiting, and asks the leader
   };
 
   // True if reads bypass the cache: caching is off, or this node leads the group and can read its
@@ -124,6 +143,9 @@ class CacheProtocol final : public coherence::CacheFront {
   void hand_on(HomeCall call);
   void read_home(const state::Query& query, state::Done done);
   void refuse(GroupId group, state::Done done);
+  // Serves the reader from this node's replica, queues it in refreshes_, or asks the leader.
+  void refresh(const WaitingRefresh& waiting);
+  void on_miss(coherence::CacheHolder::ReaderId id);
   void ask(coherence::CacheHolder::ReaderId id);
   void on_fetched(coherence::CacheHolder::RequestId request, const Status& status,
                   std::string_view answer, const state::AnswerOrigin& origin);
@@ -136,8 +158,10 @@ class CacheProtocol final : public coherence::CacheFront {
   HomeCallQueue calls_;
   UniqueFunction<void()> wake_;
   std::unordered_map<coherence::CacheHolder::ReaderId, WaitingReader> readers_;
+  std::map<GroupId, std::vector<WaitingRefresh>> refreshes_;  // no vector is empty
   coherence::CacheHolder::ReaderId next_reader_ = 1;
   uint64_t acknowledgements_ = 0;
+  uint64_t refreshed_ = 0;
   ObjectLifetime lifetime_;
 };
 

@@ -27,6 +27,11 @@ class FrontPorts final : public CacheProtocolHost {
   void change(const state::Query&, state::Done) override {}
   void go_on(GroupId) override {}
   bool leads(GroupId) const override { return is_leader; }
+  std::optional<Index> applied(GroupId) const override { return replica; }
+  std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(
+      const state::Query&) const override {
+    return coherence::CacheHolder::ReplicaResponse{"replica", replica};
+  }
   bool knows_earlier_leaders(GroupId) override { return true; }
   coherence::RegionEpoch place_of(GroupId, uint32_t) const override { return {}; }
   bool may_be_kept(GroupId) override { return true; }
@@ -34,6 +39,7 @@ class FrontPorts final : public CacheProtocolHost {
   Stamp wall() const override { return Stamp::from_millis(clock.nanos() / 1'000'000); }
 
   bool is_leader = true;
+  Index replica{1};
   Instant clock = Instant() + Duration::seconds(10);
   std::vector<coherence::Message> sent;
   std::vector<state::Done> fetched;
@@ -69,6 +75,25 @@ class CacheProtocolTest : public ::testing::Test {
                  [this](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
                    printed += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
                  });
+  }
+  // Responds to the newest fetch.
+  void respond(const coherence::FillHeader& fill, std::string_view value) {
+    std::string answer;
+    coherence::encode(fill, answer);
+    answer += value;
+    state::Done done = std::move(ports.fetched.back());
+    done(Status(), answer, state::AnswerOrigin{kCachedGroup, {}, {}, kOther});
+  }
+  void fetch_stale_line() {
+    ports.is_leader = false;
+    read(Duration::seconds(1));
+    respond(
+        {.keep = true, .session = 4, .lease = Duration::seconds(1), .number = 7, .is_stale = true},
+        "first");
+  }
+  std::string counts() {
+    const coherence::RegionStats stats = caching.stats().regions.at(0);
+    return "hits " + std::to_string(stats.hits) + ", misses " + std::to_string(stats.misses);
   }
 
   FrontPorts ports;
@@ -114,6 +139,46 @@ TEST_F(CacheProtocolTest, a_coalesced_read_that_times_out_does_not_get_a_stale_r
   answer += "old";
   ports.fetched.front()(Status(), answer, state::AnswerOrigin{kCachedGroup, {}, {}, kOther});
   EXPECT_EQ(printed, "timeout old ");
+}
+
+TEST_F(CacheProtocolTest, coalesced_reads_need_at_most_two_rounds_and_count_as_one_miss_each) {
+  ports.is_leader = false;
+  for (int count = 0; count < 4; ++count) {
+    read(Duration::seconds(1));
+  }
+  respond({}, "a");
+  read(Duration::seconds(1));
+  respond({}, "b");
+  respond({}, "c");
+  EXPECT_EQ(printed, "a b b b c ");
+  EXPECT_EQ(counts(), "hits 0, misses 5");
+}
+
+TEST_F(CacheProtocolTest, a_read_of_a_stale_line_is_served_when_the_replica_has_caught_up) {
+  fetch_stale_line();
+  read(Duration::seconds(1));
+  std::string bytes;
+  coherence::encode(coherence::Message(coherence::AppliedNotice{7, kCachedGroup, Index(2), 4}),
+                    bytes);
+  EXPECT_TRUE(caching.on_message(kOther, bytes));
+  EXPECT_EQ(printed, "first ");
+  ++ports.replica;
+  caching.resume_refreshes(kCachedGroup);
+  EXPECT_EQ(printed, "first replica ");
+  EXPECT_EQ(counts(), "hits 1, misses 1");
+  EXPECT_FALSE(caching.has_calls());
+}
+
+TEST_F(CacheProtocolTest, a_read_of_a_stale_line_asks_the_leader_in_time_if_the_notice_is_lost) {
+  fetch_stale_line();
+  read(Duration::millis(100));
+  EXPECT_TRUE(caching.has_calls());
+  ports.clock = ports.clock + Duration::millis(50);
+  caching.advance();
+  ASSERT_EQ(ports.fetched.size(), 2u);
+  respond({}, "second");
+  EXPECT_EQ(printed, "first second ");
+  EXPECT_EQ(counts(), "hits 0, misses 2");
 }
 
 }  // namespace

@@ -20,6 +20,7 @@
 #include <functional>
 #include <list>
 #include <map>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -27,6 +28,7 @@
 #include "base/function.h"
 #include "base/ids.h"
 #include "base/time.h"
+#include "coherence/holder.h"
 #include "coherence/home.h"
 #include "coherence/home_store.h"
 #include "coherence/messages.h"
@@ -50,6 +52,12 @@ class CacheProtocolHost : public coherence::LeadershipCheck {
   // This function retries such entries of the group.
   virtual void go_on(GroupId group) = 0;
   [[nodiscard]] virtual bool leads(GroupId group) const = 0;
+  // Returns the applied index of this node's replica, or nothing if it has no usable replica.
+  [[nodiscard]] virtual std::optional<Index> applied(GroupId group) const = 0;
+  // Runs a cacheable query on that replica. Returns nothing if that is not possible now, as in the
+  // middle of a log entry. REQUIRES: applied() has a value.
+  [[nodiscard]] virtual std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(
+      const state::Query& query) const = 0;
   // A leader grants leases that let other nodes serve its responses from their caches, and these
   // can outlast its leadership. knows_earlier_leaders() returns true once this node knows when the
   // cache leases of earlier leaders expire. may_be_kept() returns true if other nodes may cache the

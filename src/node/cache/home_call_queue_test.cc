@@ -26,6 +26,11 @@ class Ports final : public CacheProtocolHost {
   void change(const state::Query&, state::Done) override {}
   void go_on(GroupId) override {}
   bool leads(GroupId) const override { return true; }
+  std::optional<Index> applied(GroupId) const override { return {}; }
+  std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(
+      const state::Query&) const override {
+    return {};
+  }
   bool knows_earlier_leaders(GroupId) override { return true; }
   coherence::RegionEpoch place_of(GroupId, uint32_t) const override { return {}; }
   bool may_be_kept(GroupId) override { return true; }

@@ -18,6 +18,8 @@ namespace {
 // command may be lost, so it is proposed again after this time.
 constexpr Duration kMarkTimeout = Duration::seconds(1);
 
+constexpr auto kLogged = coherence::CacheHome::ValueKind::kLogged;
+
 const coherence::State* marks_of(const state::GroupMachine& machine) {
   return state::typed<coherence::State>(machine.service(coherence::State::kService));
 }
@@ -101,7 +103,7 @@ bool GroupCacheGate::may_pass(EntrySource source, std::string_view payload, Inst
   if (passes && home.watches(group_.id())) {
     PendingInvalidation& admission = term_.admissions[static_cast<size_t>(source)];
     if (!admission.is_open) {
-      admission = {true, home.begin_write(group_.id(), touched_by(payload), now)};
+      admission = {true, home.begin_write(group_.id(), touched_by(payload), now, kLogged)};
     }
     passes = home.may_propose(group_.id(), admission.ticket, now);
   }
@@ -128,14 +130,18 @@ void GroupCacheGate::passed(EntrySource source, const Result<Index>& index) {
       home.proposed(group_.id(), admission.ticket, *index);
     } else {
       home.withdraw(group_.id(), admission.ticket);
+      (void)caching_.send_notices(group_.id(), group_.applied());
     }
   }
 }
 
 void GroupCacheGate::on_applied() {
-  if (group_.leads() && caching_.home().watches(group_.id())) {
-    caching_.home().applied(group_.id(), group_.applied());
+  if (group_.leads() && caching_.home().watches(group_.id()) &&
+      caching_.send_notices(group_.id(), group_.applied())) {
+    // Readers on the followers may be waiting for their replicas to apply the same entries.
+    group_.log().raft().tell_commit(context_.now);
   }
+  caching_.resume_refreshes(group_.id());
 }
 
 // The group's log records the longest duration of any cache lease granted so far. A new leader's
@@ -202,7 +208,8 @@ void GroupCacheGate::write_fill(const WaitingRead& read, Stamp time, std::string
     const std::optional<coherence::CacheableResponse> cacheable =
         context_.options.cache.rules.cacheable(read.service, *machine, query, time);
     if (cacheable.has_value() && may_be_kept(now)) {
-      fill = caching_.fill(group_.id(), *cacheable, read.keeper);
+      fill = caching_.fill(group_.id(), *cacheable, read.keeper, kLogged);
+      fill.time = time;
     }
   }
   coherence::encode(fill, answer);
@@ -302,6 +309,38 @@ void NodeCache::go_on(GroupId id) {
 bool NodeCache::leads(GroupId id) const {
   const Group* const here = deps_.replicas.find(id);
   return here != nullptr && here->leads();
+}
+
+std::optional<Index> NodeCache::applied(GroupId id) const {
+  const Group* const here = deps_.replicas.find(id);
+  if (here == nullptr || !here->state().is_whole() || !deps_.failure.ok()) {
+    return std::nullopt;
+  }
+  return here->applied();
+}
+
+std::optional<coherence::CacheHolder::ReplicaResponse> NodeCache::read_replica(
+    const state::Query& query) const {
+  const Group& here = *deps_.replicas.find(query.group);
+  // The two indexes differ if the caller is the callback of a command that is being applied.
+  if (!here.state().is_between_entries() || here.applied() != here.raft().applied()) {
+    return std::nullopt;
+  }
+  const state::AnyMachine* const machine = here.machine().service(query.service);
+  std::string_view body = query.body;
+  if (machine == nullptr || !here.machine().is_current(state::take_routing(body))) {
+    return std::nullopt;
+  }
+  // Use the time of the log: by this node's clock, a key could expire earlier than on the leader.
+  const Stamp time = here.state().stamp();
+  const std::optional<coherence::CacheableResponse> cacheable =
+      context_.options.cache.rules.cacheable(query.service, *machine, body, time);
+  if (!cacheable.has_value()) {
+    return std::nullopt;
+  }
+  coherence::CacheHolder::ReplicaResponse response{{}, here.applied(), time + cacheable->left};
+  machine->query(body, time, response.answer);
+  return response;
 }
 
 bool NodeCache::knows_earlier_leaders(GroupId id) {

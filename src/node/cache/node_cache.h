@@ -6,6 +6,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <utility>
 
 #include "base/ids.h"
@@ -108,6 +109,9 @@ class NodeCache final : private CacheProtocolHost {
   void change(const state::Query& request, state::Done done) override;
   void go_on(GroupId id) override;
   bool leads(GroupId id) const override;
+  std::optional<Index> applied(GroupId id) const override;
+  std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(
+      const state::Query& query) const override;
   bool knows_earlier_leaders(GroupId id) override;
   bool may_be_kept(GroupId id) override;
   coherence::RegionEpoch place_of(GroupId id, uint32_t region) const override;
