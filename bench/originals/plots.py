@@ -50,7 +50,7 @@ def draw_hit_rates(axes, figures):
     table = TABLES["b-hits"]
     for row in table.rows:
         skews, ours, _ = zip(*table.cells(row, figures))
-        axes.plot([skew / 100 for skew in skews], ours, "o-", label=f"measured: {row.label}")
+        axes.plot([skew / 100 for skew in skews], ours, "o-", label=row.label)
     axes.axhline(85, color="black", linestyle="--", label="published, for an unknown distribution")
     finish(axes, "skew of the keys (Zipf exponent; 0 is uniform)", table.title)
 

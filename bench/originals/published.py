@@ -121,8 +121,10 @@ B = {
               cause=CORES) for part, published in (("p50", 7.2), ("p90", 12.5), ("p99", 15.8))),
         Row("enqueue, mean", "nodes{}_paced_queue_mean", (1.5, 2.1), cause=BACKLOG),
         Row("dequeue, mean", "nodes{}_paced_queue_dequeue", (None, 3.4), cause=BACKLOG),
-        Row("cache read, mean of hits and misses, against B's hits", "nodes{}_paced_cache_read",
-            (None, 0.8), cause=CORES)]),
+        Row("cache read, mean; B's is derived from its hits and misses", "nodes{}_paced_cache_read",
+            (None, 2.56), cause=CORES),
+        Row("cache operations a second in that run", "nodes{}_paced_cache_rate",
+            B_RATES["cache"][:2], None)]),
     "b-stages": Table("one client, mean, ms", {"lock": "acquire", "enqueue": "enqueue"}, [
         Row("network and HTTP", "nodes1_stage_http", (1.2, 0.8), None),
         Row("local log, sync and state", (operator.sub, "nodes1_stage_{}", "nodes1_stage_http"),
@@ -130,20 +132,20 @@ B = {
         Row("replication", (operator.sub, "nodes3_stage_{}", "nodes1_stage_{}"), (5.8, 0.6), None),
         Row("total on three nodes", "nodes3_stage_{}", (8.3, 2.1), None)]),
     "b-cache": Table("cache, three nodes", ONE, [
-        Row("a hit, one client, ms", "nodes3_stage_hit", (0.8,)),
-        Row("an empty HTTP request to the same node, ms", "nodes3_stage_http", (0.2,), None),
-        Row("a miss, one client, ms", "nodes3_stage_miss", (12.5,)),
-        Row("hit rate, Zipf 0.99, %", "nodes3_hits_mixed_99_share", (85,), HIGHER,
-            "the cache holds a tenth of the keys, and writes invalidate the popular ones"),
-        *(Row(f"{name} per 100 operations", f"nodes3_hits_mixed_99_{name}", (published,),
-              cause="each miss and each write of a cached key needs messages")
-          for name, published in (("messages", 2), ("invalidations", 1))),
-        *(Row(f"{state} entries, %", f"nodes3_hits_mixed_99_{state}", (published,), None)
+        Row("hit rate with popular reads and uniform writes, %", "nodes3_hits_implied_125_share",
+            (85,), HIGHER),
+        Row("invalidations per 100 operations", "nodes3_hits_implied_125_invalidations", (1,),
+            None),
+        Row("messages per 100 operations; B does not count fetches",
+            "nodes3_hits_implied_125_messages", (2,), None),
+        *(Row(f"{state} entries, %", f"nodes3_hits_implied_125_{state}", (published,), None)
           for state, published in
           (("modified", 12), ("exclusive", 23), ("shared", 58), ("invalid", 7)))]),
     "b-hits": Table("hit rate, %", {skew: f"Zipf {skew / 100:g}"
                                     for skew in (0, 50, 80, 99, 120, 140, 160)}, [
         Row("20 % writes", "nodes3_hits_mixed_{}_share"),
+        Row("an ideal LRU that updates", "nodes3_hits_mixed_{}_ideal_updating"),
+        Row("an ideal LRU that invalidates", "nodes3_hits_mixed_{}_ideal_invalidating"),
         Row("only reads", "nodes3_hits_reads_{}_share")]),
     "b-usage": Table("the busiest of three nodes", named("{}", *B_RATES), [
         Row(f"{what}, {how}", f"nodes3_{load}_{{}}_{name}", (published,) * 3, None)
@@ -186,8 +188,8 @@ C = {
         Row("requests a second, without pauses", "locust unpaused {}", (200, 74.83), None),
         Row("lock, one client, ms", "nodes{}_stage_lock", (5, 38)),
         Row("produce, one client, ms", "nodes{}_stage_enqueue", (2, 5)),
-        Row("cache hit, one client, ms", "nodes{}_stage_hit", (0.5, 3)),
-        Row("first read of a key, one client, ms", "nodes{}_stage_miss", (None, 12))]),
+        Row("cache hit, one client, ms", "nodes{}_stage_hit", (0.5, 3), None),
+        Row("first read of a key, one client, ms", "nodes{}_stage_miss", (None, 12), None)]),
     "c-usage": Table("the busiest node", ONE, [
         Row("% of a core", "locust cpu", (40,), None),
         Row("memory, MB", "locust memory", (180,)),
