@@ -43,9 +43,9 @@ if ROLE is not None:
 # The modules of the plugins that reach the same verdict in a parallel run.
 SAFE_PLUGINS = {
     "_hypothesis_pytestplugin", "_pytest", "anyio", "hypothesis", "pytest_asyncio", "pytest_cov",
-    "pytest_django", "pytest_html", "pytest_metadata", "pytest_mock", "pytest_randomly",
-    "pytest_rerunfailures", "pytest_timeout", "quorate_controller", "quorate_pytest", "syrupy",
-    "xdist"}
+    "pytest_django", "pytest_html", "pytest_locust", "pytest_metadata", "pytest_mock",
+    "pytest_randomly", "pytest_rerunfailures", "pytest_timeout", "quorate_controller",
+    "quorate_pytest", "syrupy", "xdist"}
 # The hooks that a project may implement. They see neither the whole session nor any result.
 SAFE_HOOKS = {"pytest_" + name for name in """
     addhooks addoption assertrepr_compare collect_directory collect_file collection_modifyitems
@@ -102,7 +102,8 @@ def leave_for_plain_run(config, reason):
 def check_hooks(config):
     """Leaves for a plain run unless every hook that is implemented is known to be safe."""
     plugins = config.pluginmanager
-    installed = {getattr(plugin, "__name__", "").partition(".")[0]: distribution.project_name
+    installed = {getattr(plugin, "__name__", "").partition(".")[0]:
+                 (distribution.project_name, plugins.get_name(plugin))
                  for plugin, distribution in plugins.list_plugin_distinfo()}
     hooks = collections.defaultdict(set)  # by module and file
     for name, hook in vars(plugins.hook).items():
@@ -114,8 +115,10 @@ def check_hooks(config):
         if module in SAFE_PLUGINS:
             continue
         if module in installed:
+            project, entry_point = installed[module]
             leave_for_plain_run(
-                config, f"the plugin {installed[module]} is not known to be safe in parallel")
+                config, f"the plugin {project} is not known to be safe in parallel; if the tests "
+                        f"do not need it, pass -p no:{entry_point}")
         # A file that collects the output of pytest-xdist's workers is written for parallel runs.
         is_parallel = "pytest_testnodedown" in names and not names & {"pytest_collection",
                                                                       "pytest_runtestloop"}

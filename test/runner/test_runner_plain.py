@@ -52,6 +52,14 @@ def test_a_run_fails_whenever_plain_pytest_would_fail(project, files, said):  # 
     assert "cannot run in parallel" not in done.stdout
 
 
+def test_the_suggested_option_keeps_a_run_parallel(project):  # noqa: F811
+    for name, text in {"test_a.py": PASSING, **INSTALLED}.items():
+        project.write(name, text)
+    assert "pass -p no:gate" in project.call(*PYTEST, "-n2").stderr
+    done = project.call(*PYTEST, "-n2", "-p", "no:gate")
+    assert done.returncode == 0 and "single pytest process" not in done.stderr, done.stderr
+
+
 def test_a_run_with_one_slot_uses_a_single_plain_pytest_process(project):  # noqa: F811
     project.write("test_a.py", """
 import os, pytest
