@@ -461,11 +461,13 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<RetainedCall<V>> ke
       }
     }
     const bool is_empty = answer.ok() && V::is_empty(*answer);
-    const bool has_failed =
-        !answer.ok() && row_of(answer.status().code()).retry != RetrySafety::kNo;
+    const bool has_failed = !answer.ok() && may_retry(*kept->verb, answer.status().code());
     Waiters::Outcome outcome = Waiters::Outcome::kServed;
     if (is_empty) {
       outcome = Waiters::Outcome::kEmpty;
+      if constexpr (requires { kept->verb->on_empty(); }) {
+        kept->verb->on_empty();
+      }
     } else if (has_failed) {
       outcome = Waiters::Outcome::kFailed;
     }

@@ -6,6 +6,9 @@
 //                             step to the total, and returns true if another step is needed.
 //   merge(answers)            The query is sent to all groups. Merges their answers.
 //   is_empty(answer)          The verb may wait until its answer is not empty (waiters.h).
+//   on_empty()                Called after an attempt with an empty answer, to remove the parts of
+//                             the command that the next attempt must not repeat.
+//   is_at_most_once()         True if an attempt with an unknown outcome must end the wait.
 //   demand()                  The maximum number of items that a blocked command takes. Default: 1.
 //   undo(answer)              Returns the command that gives back what a client did not receive,
 //                             because it had stopped waiting.
@@ -75,6 +78,17 @@ template <class V>
   } else {
     return requires { V::kMayGrow; };
   }
+}
+
+// Returns true if a blocking call may continue after an attempt has failed with this code.
+template <class V>
+[[nodiscard]] bool may_retry(const V& verb, Code code) {
+  if constexpr (requires { verb.is_at_most_once(); }) {
+    if (verb.is_at_most_once() && code == Code::kUnknownOutcome) {
+      return false;
+    }
+  }
+  return row_of(code).retry != RetrySafety::kNo;
 }
 
 template <class V>

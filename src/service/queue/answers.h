@@ -149,10 +149,12 @@ struct ConsumeResult {
   QueueIncarnation queue = {};
   Stamp lease_end = {};
   std::vector<MessageView> messages = {};
+  std::vector<Receipt> stale = {};  // the receipts of Consume::ack that acknowledged nothing
   static void fields(auto& self, auto& io) {
     io("queue", self.queue);
     io("lease_end", self.lease_end);
     io("messages", self.messages);
+    io("stale", self.stale);
   }
   [[nodiscard]] Receipt receipt_of(const MessageView& message) const {
     return {queue, message.id, message.delivery};
@@ -187,13 +189,15 @@ struct ConsumeResult {
   struct ClientForm {
     std::vector<Delivery> messages = {};
     Stamp lease_end = {};
+    std::vector<Receipt> stale = {};
     static void fields(auto& self, auto& io) {
       io("messages", self.messages);
       io("lease_end", self.lease_end, kLeaseEnd);
+      io("stale", self.stale, kShownIfSet);
     }
   };
   [[nodiscard]] ClientForm shown() const {
-    ClientForm shown{{}, messages.empty() ? Stamp() : lease_end};
+    ClientForm shown{{}, messages.empty() ? Stamp() : lease_end, stale};
     for (const MessageView& message : messages) {
       shown.messages.push_back(delivery_of(message));
     }

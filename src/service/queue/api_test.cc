@@ -70,6 +70,29 @@ TEST_F(QueueApiTest, a_client_that_does_not_wait_is_answered_at_once) {
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
+TEST_F(QueueApiTest, one_command_acknowledges_a_message_and_delivers_the_next_of_its_key) {
+  (void)call(Produce{"q", {{.body = "x", .key = "k"}, {.body = "y", .key = "k"}}});
+  (void)consume(a);
+  const Index before = group.index;
+  const Consume next = {.queue = "q", .ack = {*Receipt::parse("1-1-1")}};
+  EXPECT_EQ(call(next)->messages.size(), 1u);
+  EXPECT_EQ(group.index, before.next());
+  EXPECT_EQ(call(next, {.until = kSoon})->stale, next.ack) << "a stale receipt ends the wait";
+  EXPECT_EQ(counts().acknowledged, 1u);
+}
+
+TEST_F(QueueApiTest, one_command_delivers_and_removes_messages) {
+  const std::string spilled(1'000, 'y');
+  send("x");
+  send(spilled);
+  const Index before = group.index;
+  api.call(Consume{.queue = "q", .limit = 2, .removes = true}, {},
+           [this](const Result<ConsumeResult>& answer, const AnswerOrigin&) { a = shown(answer); });
+  EXPECT_EQ(a, "x " + spilled);
+  EXPECT_EQ(group.index, before.next());
+  EXPECT_EQ(counts(), (MessageCounts{.produced = 2, .delivered = 2, .acknowledged = 2}));
+}
+
 TEST_F(QueueApiTest, the_first_waiting_consumer_gets_the_next_message) {
   int woken = 0;
   api.waiters().on_wait([&woken] { ++woken; });

@@ -34,7 +34,7 @@ struct Receipt {
     io("message", self.message);
     io("delivery", self.delivery);
   }
-  bool operator==(const Receipt&) const = default;
+  auto operator<=>(const Receipt&) const = default;
 };
 [[nodiscard]] std::string text_of(const Receipt& receipt);
 

@@ -204,6 +204,9 @@ struct Nack;
 
 // Delivers at most `limit` of the messages that are available now. The state machine never blocks.
 // If a client wants to wait, the Api proposes the command again when messages have arrived.
+//
+// The messages in `ack` are acknowledged first, so their successors with the same key can be
+// delivered by the same command.
 struct Consume {
   using Answer = ConsumeResult;
   static constexpr Verb kVerb = {
@@ -219,20 +222,32 @@ struct Consume {
                                   .text = "Maximum number of messages to return (default: 1).",
                                   .example = "10",
                                   .word = "count"};
+  static constexpr Rule kAck = {
+      .max = limits::kBatchItemsMax,
+      .text =
+          "Receipts to acknowledge first. If some are stale, the response lists them in `stale` "
+          "and does not wait for a message.",
+      .each = &kReceipt};
 
   std::string_view queue = {};
   uint64_t limit = 1;
   Duration lease = {};
+  std::vector<Receipt> ack = {};
+  bool removes = false;  // acknowledge the delivered messages too: delivery is at most once
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("limit", self.limit, kLimit);
     io("lease", self.lease, kLease);
+    io("ack", self.ack, kAck);
+    io("removes", self.removes, kInternal);
   }
   [[nodiscard]] uint64_t demand() const { return limit; }
   [[nodiscard]] std::string subject() const { return awaited(queue, 1); }
   [[nodiscard]] static bool is_empty(const ConsumeResult& answer) {
-    return answer.messages.empty();
+    return answer.messages.empty() && answer.stale.empty();
   }
+  void on_empty() { ack.clear(); }
+  [[nodiscard]] bool is_at_most_once() const { return removes; }
   [[nodiscard]] inline Nack undo(const ConsumeResult& answer) const;
   bool operator==(const Consume&) const = default;
 };

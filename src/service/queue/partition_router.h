@@ -4,7 +4,7 @@
 //   produce                 splits the messages by partition and sends the shares in parallel
 //   ack, nack, extend       likewise, by the message ids in the receipts
 //   consume                 tries the partitions in turn, starting at a different one each time;
-//                           a waiting client waits on all of them
+//                           a waiting client waits on all of them. Its receipts go first, as an ack
 //   set, purge, redrive     visits the partitions in order; partition 0 decides conflicts
 //   drop                    two passes, from the last partition to the first, so that an
 //                           interrupted drop can be repeated
@@ -117,6 +117,9 @@ class PartitionRouter {
   void read(const V& verb, uint64_t partitions, const CallOptions& options, DoneOf<V> done);
   uint64_t wait(const Consume& verb, uint64_t partitions, const CallOptions& options,
                 DoneOf<Consume> done);
+  template <class Kept>
+  void acknowledge_and_wait(uint64_t attempt, const std::shared_ptr<Kept>& kept,
+                            uint64_t partitions);
   template <class Kept>
   [[nodiscard]] std::vector<Waiters::Wait> waits_of(const std::shared_ptr<Kept>& kept,
                                                     uint64_t partitions);
@@ -718,7 +721,52 @@ uint64_t PartitionRouter<Api>::wait(const Consume& verb, uint64_t partitions,
     return 0;
   }
   const auto kept = api_.keep(verb, options, std::move(done));
-  return api_.waiters().add_any(waits_of(kept, partitions));
+  if (verb.ack.empty()) {
+    return api_.waiters().add_any(waits_of(kept, partitions));
+  }
+  // The acknowledgement counts as the first attempt, so that the caller can already cancel the
+  // call.
+  return api_.waiters().add(
+      {.group = api_.group_of(verb.queue),
+       .subject = verb.subject(),
+       .until = options.until,
+       .attempt = [this, kept,
+                   partitions](uint64_t id) { acknowledge_and_wait(id, kept, partitions); },
+       .expire = [kept] { kept->done(ConsumeResult(), AnswerOrigin{}); }});
+}
+
+// Sends the receipts of a Consume to their partitions, if it has any. Then ends the attempt, and
+// lets the consumer wait on all partitions.
+template <class Api>
+template <class Kept>
+void PartitionRouter<Api>::acknowledge_and_wait(uint64_t attempt, const std::shared_ptr<Kept>& kept,
+                                                uint64_t partitions) {
+  if (kept->verb->ack.empty()) {
+    return api_.waiters().change(attempt, waits_of(kept, partitions));
+  }
+  const auto on_settled = [this, attempt, kept, partitions, alive = api_.waiters().alive()](
+                              const Result<SettleResult>& settled, const AnswerOrigin& origin) {
+    if (!alive) {
+      return;
+    }
+    if (settled.ok() && settled->stale.empty()) {
+      kept->verb->ack.clear();
+      return api_.waiters().change(attempt, waits_of(kept, partitions));
+    }
+    if (api_.waiters().end_attempt(attempt, Waiters::Outcome::kServed, {}) !=
+        Waiters::NextAction::kAnswer) {
+      return;
+    }
+    if (!settled.ok() && settled.status().code() != Code::kLeaseLost) {
+      return kept->done(settled.status(), origin);
+    }
+    kept->done(ConsumeResult{.stale = settled.ok() ? settled->stale : kept->verb->ack}, origin);
+  };
+  // The Consume may go to the same group, so the Ack needs another idempotency key.
+  const CallOptions options = {.timeout = kept->options.timeout,
+                               .key = kept->options.key.in_epoch(limits::kPartitionsMax + 1)};
+  send<Ack>(shares_of(Ack{kept->verb->queue, kept->verb->ack}, partitions, options), partitions,
+            options, on_settled);
 }
 
 template <class Api>
@@ -762,7 +810,7 @@ bool PartitionRouter<Api>::change(uint64_t wait, const std::shared_ptr<Kept>& ke
     return false;
   }
   if (kept->options.fence.none()) {
-    api_.waiters().change(wait, waits_of(kept, partitions));
+    acknowledge_and_wait(wait, kept, partitions);
   } else if (api_.waiters().end_attempt(wait, Waiters::Outcome::kServed, {}) ==
              Waiters::NextAction::kAnswer) {
     kept->done(Result<ConsumeResult>(no_fence()), AnswerOrigin{});

@@ -133,6 +133,34 @@ TEST_F(PartitionRouterTest, a_node_that_is_cut_off_does_not_report_that_the_part
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
+TEST_F(PartitionRouterTest, a_consume_acknowledges_in_all_partitions_before_it_waits) {
+  make();
+  for (const bool has_replica : {true, false}) {
+    Consume next = {.queue = "q"};
+    for (int sent = 0; sent < 3; ++sent) {
+      ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());
+      next.ack.push_back(consume_now(1).at(0).second);
+    }
+    groups.reads_here = has_replica;
+    Api<State> other(groups);
+    const CallOptions waits = {.until = Instant() + Duration::seconds(1)};
+    const uint64_t id = other.call(
+        next, waits, [](const Result<ConsumeResult>&, const AnswerOrigin&) { ADD_FAILURE(); });
+    EXPECT_EQ(call(Info{"q"})->counts.in_flight, 0u);
+    EXPECT_EQ(other.waiting(), 1u);
+    other.give_up(id);
+    EXPECT_EQ(other.waiting(), 0u);
+    EXPECT_EQ(call(next, waits)->stale, next.ack);
+  }
+}
+
+TEST_F(PartitionRouterTest, a_consume_that_may_have_removed_a_message_is_not_repeated) {
+  groups.failing[api.group_of("q")] = Status(Code::kUnknownOutcome, "the leader has changed");
+  const CallOptions waits = {.until = Instant() + Duration::seconds(1)};
+  EXPECT_EQ(call(Consume{.queue = "q", .removes = true}, waits).status().code(),
+            Code::kUnknownOutcome);
+}
+
 TEST_F(PartitionRouterTest, a_retried_produce_is_deduplicated_despite_a_stale_partition_count) {
   groups.reads_here = false;
   Api<State> lagging(groups);

@@ -56,6 +56,7 @@ std::string_view undivided(const Fields& fields) {
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
   spill_.end_reads();
+  removed_.reset();
   Answer answer = std::visit(
       [&](const auto& fields) -> Answer {
         if (partitioned_ != 0 && partitions_of(undivided(fields)) != 1) {
@@ -370,6 +371,33 @@ void State::remember(const Queue& queue, std::string_view id, const DedupRecord&
 
 Answer State::run(const Consume& command, const ApplyContext& context) {
   Queue* const queue = find(command.queue);
+  std::vector<Receipt> stale_receipts;
+  for (const Receipt& receipt : command.ack) {
+    if (const std::optional<DeliveryState> delivery_state = delivery_state_by(queue, receipt)) {
+      acknowledge(*queue, receipt.message, *delivery_state);
+    } else {
+      stale_receipts.push_back(receipt);
+    }
+  }
+  ConsumeResult delivered = deliver(queue, command, context);
+  delivered.stale = std::move(stale_receipts);
+  if (!command.removes) {
+    return delivered;
+  }
+  const ConsumeResult& copy = *removed_.emplace(delivered);
+  for (const MessageView& message : copy.messages) {
+    acknowledge(*queue, message.id, reader_of(*queue).delivery_state_of(message.id));
+  }
+  return copy;
+}
+
+void State::acknowledge(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
+  ++queue.counts().acknowledged;
+  remove(queue, id, delivery_state);
+  touch(queue);
+}
+
+ConsumeResult State::deliver(Queue* queue, const Consume& command, const ApplyContext& context) {
   ConsumeResult delivered;
   if (queue == nullptr || queue->record.settings.is_paused) {
     return delivered;
@@ -446,8 +474,7 @@ Answer State::settle_all(std::string_view name, const std::vector<Receipt>& rece
 Answer State::run(const Ack& command, const ApplyContext&) {
   return settle_all(command.queue, command.receipts,
                     [this](Queue& queue, MessageId id, const DeliveryState& delivery_state) {
-                      ++queue.counts().acknowledged;
-                      remove(queue, id, delivery_state);
+                      acknowledge(queue, id, delivery_state);
                     });
 }
 

@@ -116,6 +116,9 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   Answer run(const Restore& command, const ApplyContext& context);
   Answer run(const Partitioned& command, const ApplyContext& context);
   Answer run(const Append& command, const ApplyContext& context);
+  // Leases the next messages of the queue, which is null if it does not exist.
+  ConsumeResult deliver(Queue* queue, const Consume& command, const ApplyContext& context);
+  void acknowledge(Queue& queue, MessageId id, const DeliveryState& delivery_state);
   // The common part of Ack, Nack and Extend: calls action(queue, id, course) for each valid
   // receipt, and lists the stale ones in the result. Fails if all receipts are stale.
   template <class Action>
@@ -207,6 +210,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] bool restore_message(const ParsedTableKey& parts, std::string_view record);
   void check_queue(const Queue& queue) const;
 
+  // Owns the strings of the last answer, if its messages are no longer in the table.
+  std::optional<OwnedVerb<ConsumeResult>> removed_;
   Table table_;
   SpillStore spill_;              // long message bodies
   const uint64_t bytes_max_;      // Options::bytes_max

@@ -42,7 +42,7 @@ std::vector<GoldenEncoding<Command>> commands() {
                  .dedup = "id"}}},
        "010171010200620"
        "16b020168017601690009c0843dc0843d026964"},
-      {Consume{"q", 2, {}}, "0201710200"},
+      {Consume{"q", 2, {}, {kReceipt}, true}, "02017102000103ac022a01"},
       {Ack{"q", {kReceipt}}, "0301710103ac022a"},
       {Nack{"q", {kReceipt}, kSecond, true}, "0401710103ac022ac0843d01"},
       {Extend{"q", {kReceipt}, kSecond}, "0501710103ac022ac0843d"},
@@ -95,7 +95,7 @@ std::vector<Answer> answers() {
   return {Status(Code::kLeaseLost, "the receipt is stale"),
           ConfigureResult{true},
           ProduceResult{{{MessageId(1), true}, {MessageId(300), false}}},
-          ConsumeResult{QueueIncarnation(2), at, {message}},
+          ConsumeResult{QueueIncarnation(2), at, {message}, {kReceipt}},
           SettleResult{2, at, {kReceipt}},
           BulkOperationResult{3, true, MessageId(9)},
           DropResult{},

@@ -41,36 +41,22 @@ Status send(RouteContext& context, const Request& request, const Responder& resp
   return Status::success();
 }
 
-// Acknowledges the message and only then sends it to the client. The legacy route has no separate
-// ack, so delivery is at most once.
-void ack_and_respond(RouteContext& context, const queue::ConsumeResult& delivered,
-                     const Responder& responder) {
-  Response response;
-  JsonWriter json(response.body);
-  json.begin_object().key("message");
-  if (delivered.messages.empty()) {
-    json.null().end_object();
-    response.body += '\n';
-    responder.send(std::move(response));
-    return;
-  }
-  const queue::MessageView& message = delivered.messages.front();
-  queue::ConsumeResult::Delivery shown = delivered.delivery_of(message);
-  shown.receipt = {};  // the message is acknowledged here, so omit the receipt
-  JsonFieldSink sink(json, context.clock.wall());
-  json.begin_object();
-  verb::AnyAnswerRef(shown).print(sink);
-  json.end_object().end_object();
-  response.body += '\n';
-  context.api.call(
-      queue::Ack{responder.request().parameter("queue"), {delivered.receipt_of(message)}}, {},
-      [responder, response](const Result<queue::SettleResult>& acked, const AnswerOrigin& where) {
-        if (acked.ok()) {
-          responder.send(response);
-        } else {
-          fail_from(responder, acked.status(), where);
-        }
-      });
+// Responds with the message that the legacy route has removed, or with null.
+void send_removed(const RouteContext& context, const queue::ConsumeResult& delivered,
+                  const Responder& responder) {
+  send_object(responder, [&](JsonWriter& json) {
+    json.key("message");
+    if (delivered.messages.empty()) {
+      json.null();
+      return;
+    }
+    queue::ConsumeResult::Delivery shown = delivered.delivery_of(delivered.messages.front());
+    shown.receipt = {};
+    JsonFieldSink sink(json, context.clock.wall());
+    json.begin_object();
+    verb::AnyAnswerRef(shown).print(sink);
+    json.end_object();
+  });
 }
 
 Status consume_old(RouteContext& context, const Request& request, const Responder& responder) {
@@ -81,12 +67,12 @@ Status consume_old(RouteContext& context, const Request& request, const Responde
   RETURN_IF_ERROR(wait);
   const Instant until = *wait == Duration() ? Instant() : context.clock.now() + *wait;
   const uint64_t waiting =
-      context.api.call(queue::Consume{.queue = request.parameter("queue")},
+      context.api.call(queue::Consume{.queue = request.parameter("queue"), .removes = true},
                        {.timeout = call->timeout, .caller = call->caller, .until = until},
                        [&context, responder](const Result<queue::ConsumeResult>& answer,
                                              const AnswerOrigin& origin) {
                          if (answer.ok()) {
-                           ack_and_respond(context, *answer, responder);
+                           send_removed(context, *answer, responder);
                          } else {
                            fail_from(responder, answer.status(), origin);
                          }

@@ -3,9 +3,11 @@
 // structs (messages), which has no generic form as Redis arguments.
 #include "service/queue/api/protocols.h"
 
+#include <set>
 #include <string>
 #include <vector>
 
+#include "base/text.h"
 #include "resp/protocol/argument_field_source.h"
 #include "resp/protocol/reply_field_sink.h"
 #include "resp/reply_target.h"
@@ -18,21 +20,21 @@ namespace {
 namespace queue = service::queue;
 using AcceptResult = Session::AcceptResult;
 
-template <class Write>
-AcceptResult produce(Client& client, const queue::Produce& produce, Write write_reply) {
-  const std::optional<ReplyTicket> ticket = begin_write_of(client, produce.queue);
+template <class V, class Write>
+AcceptResult call_queue(Client& client, const V& command, Write write_reply) {
+  const std::optional<ReplyTicket> ticket = begin_write_of(client, command.queue);
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
   client.context().of<queue::State>().call(
-      produce, call_options(client),
-      [place = place_of(client, *ticket), write_reply](const Result<queue::ProduceResult>& produced,
+      command, call_options(client),
+      [place = place_of(client, *ticket), write_reply](const Result<typename V::Answer>& answer,
                                                        const state::AnswerOrigin&) {
         place.finish([&](ReplyWriter& reply) {
-          if (produced.ok()) {
-            write_reply(*produced, reply);
+          if (answer.ok()) {
+            write_reply(*answer, reply);
           } else {
-            write_refusal(produced.status(), reply);
+            write_refusal(answer.status(), reply);
           }
         });
       });
@@ -43,15 +45,30 @@ int64_t number_of(const queue::ProduceResult::ProducedId& place) {
   return static_cast<int64_t>(place.id.value());
 }
 
+void write_ids(const queue::ProduceResult& produced, ReplyWriter& reply) {
+  reply.array(produced.messages.size());
+  for (const queue::ProduceResult::ProducedId& place : produced.messages) {
+    reply.integer(number_of(place));
+  }
+}
+
+// Reads the arguments "body [options]".
+Status read_message(Arguments arguments, queue::Produce::Message& message) {
+  if (arguments.size() > 1) {
+    RETURN_IF_ERROR(read_words(arguments.subspan(1), message));
+  }
+  message.body = arguments[0];
+  return Status::success();
+}
+
 // QUEUE.PRODUCE name body [options]
 AcceptResult start_produce(Client& client, Arguments arguments) {
   queue::Produce command{arguments[1], {{}}};
   queue::Produce::Message& message = command.messages.front();
-  if (const Status status = read_words(arguments.subspan(3), message); !status.ok()) {
+  if (const Status status = read_message(arguments.subspan(2), message); !status.ok()) {
     return client.refuse("ERR " + status.message());
   }
-  message.body = arguments[2];
-  return produce(client, command, [](const queue::ProduceResult& produced, ReplyWriter& reply) {
+  return call_queue(client, command, [](const queue::ProduceResult& produced, ReplyWriter& reply) {
     reply.integer(number_of(produced.messages.front()));
   });
 }
@@ -62,12 +79,81 @@ AcceptResult start_produce_many(Client& client, Arguments arguments) {
   for (const std::string_view body : arguments.subspan(2)) {
     command.messages.push_back({.body = body});
   }
-  return produce(client, command, [](const queue::ProduceResult& produced, ReplyWriter& reply) {
-    reply.array(produced.messages.size());
-    for (const queue::ProduceResult::ProducedId& place : produced.messages) {
-      reply.integer(number_of(place));
+  return call_queue(client, command, write_ids);
+}
+
+AcceptResult produce_batch(Client& client, std::string_view name,
+                           std::span<const Arguments> calls) {
+  queue::Produce command{name, {}};
+  for (const Arguments call : calls) {
+    if (const Status status = read_message(call, command.messages.emplace_back()); !status.ok()) {
+      return client.refuse("ERR " + status.message());
     }
-  });
+  }
+  return call_queue(client, command, write_ids);
+}
+
+// Replies with the number of messages that each call has acknowledged. If a receipt was given
+// twice, its first use counts.
+void write_ack_counts(const std::vector<std::vector<queue::Receipt>>& calls,
+                      const queue::SettleResult& settled, ReplyWriter& reply) {
+  std::multiset<queue::Receipt> stale(settled.stale.begin(), settled.stale.end());
+  std::vector<int64_t> counts(calls.size());
+  for (size_t at = calls.size(); at-- > 0;) {
+    for (const queue::Receipt& receipt : calls[at]) {
+      if (stale.extract(receipt).empty()) {
+        ++counts[at];
+      }
+    }
+  }
+  reply.array(counts.size());
+  for (const int64_t count : counts) {
+    reply.integer(count);
+  }
+}
+
+AcceptResult ack_batch(Client& client, std::string_view name, std::span<const Arguments> calls) {
+  queue::Ack command{name, {}};
+  std::vector<std::vector<queue::Receipt>> receipts;
+  for (const Arguments call : calls) {
+    receipts.emplace_back();
+    for (const std::string_view word : call) {
+      const Result<queue::Receipt> receipt = queue::Receipt::parse(word);
+      if (!receipt.ok()) {
+        return client.refuse("ERR " + receipt.status().message());
+      }
+      receipts.back().push_back(*receipt);
+      command.receipts.push_back(*receipt);
+    }
+  }
+  return call_queue(
+      client, command,
+      [receipts = std::move(receipts)](const queue::SettleResult& settled, ReplyWriter& reply) {
+        write_ack_counts(receipts, settled, reply);
+      });
+}
+
+// QUEUE.BATCH name PRODUCE|ACK count argument... [count argument... ...]
+AcceptResult start_batch(Client& client, Arguments arguments) {
+  if (arguments.size() > limits::kBatchItemsMax) {
+    return client.refuse("ERR a batch must have at most 10000 arguments");
+  }
+  std::vector<Arguments> calls;
+  for (Arguments rest = arguments.subspan(3); !rest.empty();) {
+    uint64_t count = 0;
+    if (!read_whole(rest[0], count) || count == 0 || count >= rest.size()) {
+      return client.refuse("ERR each call must begin with the number of its arguments");
+    }
+    calls.push_back(rest.subspan(1, count));
+    rest = rest.subspan(1 + count);
+  }
+  if (is_word(arguments[2], "produce")) {
+    return produce_batch(client, arguments[1], calls);
+  }
+  if (is_word(arguments[2], "ack")) {
+    return ack_batch(client, arguments[1], calls);
+  }
+  return client.refuse("ERR the calls of a batch must be PRODUCE or ACK");
 }
 
 constexpr std::string_view kSince = "7.0.15";
@@ -79,6 +165,9 @@ constexpr CommandSpec kQueueCommands[] = {
      start_produce},
     {"queue.producemany", -3, kSend, 1, 1, 1, "queue", kSince,
      "Sends messages, all or none. Returns their numbers.", start_produce_many},
+    {"queue.batch", -5, kSend, 1, 1, 1, "queue", kSince,
+     "Runs several PRODUCE or several ACK calls as one command. Returns the reply of each.",
+     start_batch},
 };
 
 }  // namespace
