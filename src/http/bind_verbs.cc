@@ -29,12 +29,6 @@ constexpr ParameterDoc kFenceParameter = {
     "has written here. Alternative: the header Quorate-Fence."};
 constexpr ParameterDoc kDomainParameter = {"fence_domain", ParameterLocation::kQuery, "integer",
                                            "The domain of the lock in `fence` (default: 0)."};
-constexpr ParameterDoc kConsistencyParameter = {
-    "consistency", ParameterLocation::kQuery, "string",
-    "linearizable (default), follower, bounded, eventual."};
-constexpr ParameterDoc kBoundParameter = {
-    "bound", ParameterLocation::kQuery, "string",
-    "With consistency=bounded: how stale the response may be, such as 100ms."};
 
 // A generated route. Its RouteDoc points into these members, so the route's handler keeps this
 // struct alive.

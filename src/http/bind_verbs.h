@@ -28,6 +28,13 @@
 
 namespace quorate::http {
 
+inline constexpr ParameterDoc kConsistencyParameter = {
+    "consistency", ParameterLocation::kQuery, "string",
+    "linearizable (default), follower, bounded, eventual."};
+inline constexpr ParameterDoc kBoundParameter = {
+    "bound", ParameterLocation::kQuery, "string",
+    "With consistency=bounded: how stale the response may be, such as 100ms."};
+
 // The documentation of two common parameters: the timeout of every call, and the idempotency key of
 // every write.
 inline constexpr ParameterDoc kTimeoutParameter = {

@@ -39,7 +39,7 @@ WITHOUT_SCENE = {
     "for workers": [
         "POST /v1/attempts/*", "DELETE /v1/workers/{worker}", "POST /v1/workers/{worker}/beat",
         "POST /v1/workers/{worker}/next", "POST /v1/workers/{worker}/take",
-        "PUT /v1/workers/{worker}"],
+        "POST /v1/workers/{worker}/status", "PUT /v1/workers/{worker}"],
     "a LockSession sends these by itself, in the background or after a failure": [
         "GET /v1/lock-owners/*", "POST /v1/lock-owners/*"],
     "the client does the same by another route": [

@@ -220,8 +220,54 @@ def test_the_legacy_coordinator_routes_still_work(shared):
     assert client.post("/api/workers/status", {**status, "worker_id": "nobody"}).status == 404
     tasks = client.get("/api/tasks").json()["tasks"]
     assert [(each["name"], each["state"]) for each in tasks] == [("task-1", "waiting")]
+    for path, body in (("workers/register", {**worker, "capabilities": {"cuda": True}}),
+                       ("workers/register", {**worker, "capabilities": [1]}),
+                       ("workers/status", {**status, "status": 1}),
+                       ("workers/status", {**status, "capabilities": []}),
+                       ("workers/status", {**status, "status": "big", "log": "x" * 4075}),
+                       ("tasks/submit", {**task, "type": "another"}),
+                       ("tasks/submit", {"task_id": "2", "worker_requirements": {"memory": 8}})):
+        assert client.post("/api/" + path, body).status in (400, 409, 413), body
+    shown, = [each for each in client.get("/v1/workers").json()["workers"]
+              if each["name"] == "worker-1"]
+    assert (shown["status"], shown["labels"], shown["attributes"]) == (
+        "running", ["cuda"], {"host": "h", "port": "9001", "cpu_usage": "80.5"})
+    listed = subprocess.check_output([BINARY, "workers", "ls", "--node", nodes_of(shared)[1]])
+    assert b"worker-1 default idle running cuda" in b" ".join(listed.split())
     assert client.call("DELETE", "/v1/workers/worker-1").ok
     client.close()
+
+
+def test_the_legacy_routes_survive_closed_runs_and_a_crash(directory):
+    def submit(name):
+        assert client.post("/api/tasks/submit", {"task_id": name}).ok
+
+    def listed(query=""):
+        return [each["name"] for each in client.get("/api/tasks" + query).json()["tasks"]]
+
+    with Cluster(directory, count=1, settings=STEADY) as single:
+        node = single.start().nodes[1]
+        client = node.client(30)
+        assert listed() == [] and client.get("/api/tasks/a").status == 404
+        for name in ("a", "b/1", "c"):
+            submit(name)
+        assert client.post("/v1/runs/tasks/cancel", {"tasks": [3]}).ok
+        assert listed("?after=1&limit=1") == ["b/1"] and listed("?which=ended") == ["c"]
+        assert client.call("PUT", "/v1/runs/tasks-closed-1").ok  # takes the first choice of a name
+        for path, body, name in (("cancel", {}, "a"), ("tasks", {"last": True}, "d")):
+            assert client.post("/v1/runs/tasks/" + path, body).ok
+            submit(name)
+            assert listed() == [name]
+        assert client.post("/api/workers/register", {"worker_id": "w"}).ok
+        assert client.post("/api/workers/status", {"worker_id": "w", "status": "offline"}).ok
+        client.close()
+        node.kill()
+        client = single.start().nodes[1].client(30)
+        assert client.get("/v1/workers").json()["workers"][0]["status"] == "offline"
+        tasks = [client.get("/api/tasks/" + name).json() for name in ("a", "b/1", "d")]
+        assert [each["state"] for each in tasks] == ["waiting", "ended", "waiting"]
+        assert json.loads(tasks[1]["payload"]) == {"task_id": "b/1"}
+        client.close()
 
 
 # ---- each task completes exactly once ------------------------------------------------------------

@@ -27,6 +27,17 @@ namespace quorate::service::task {
 inline constexpr Rule kShownIfSet = {.omit_default = true};
 inline constexpr Rule kNeedName = {.min = 1, .max = limits::kNameBytesMax};
 
+// A fact that a worker reports about itself, such as its load. The scheduler does not read it.
+struct WorkerAttribute {
+  std::string_view name = {};
+  std::string_view value = {};
+  static void fields(auto& self, auto& io) {
+    io("name", self.name, kNeedName);
+    io("value", self.value);
+  }
+  bool operator==(const WorkerAttribute&) const = default;
+};
+
 // A number of units of a named resource, such as {"name": "gpu", "count": 2}.
 struct ResourceAmount {
   static constexpr Rule kCount = {.min = 1, .max = 1'000'000'000, .example = "1"};
@@ -177,6 +188,12 @@ struct DrainResult {
   uint64_t running = 0;
   static void fields(auto& self, auto& io) { io("running", self.running); }
   bool operator==(const DrainResult&) const = default;
+};
+
+struct UpdateStatusResult {
+  bool draining = false;
+  static void fields(auto& self, auto& io) { io("draining", self.draining); }
+  bool operator==(const UpdateStatusResult&) const = default;
 };
 
 struct LeaveResult {
@@ -494,6 +511,8 @@ struct WorkerView {
   uint64_t done = 0;    // number of results that this worker has reported
   uint64_t failed = 0;  // failed results; an unusually high share suggests a bad machine
   Stamp registered_at = {};
+  std::string_view status = {};
+  std::vector<WorkerAttribute> attributes = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("pool", self.pool);
@@ -510,6 +529,8 @@ struct WorkerView {
     io("done", self.done);
     io("failed", self.failed);
     io("registered_at", self.registered_at, kCreated);
+    io("status", self.status, kShownIfSet);
+    io("attributes", self.attributes, kShownIfSet);
   }
   bool operator==(const WorkerView&) const = default;
 };
@@ -624,6 +645,6 @@ using Answer =
     std::variant<Status, SubmitResult, ConfigureResult, CancelResult, DropResult, RegisterResult,
                  LeaseResult, ReturnTasksResult, ReportResult, DrainResult, LeaveResult,
                  RunDueResult, HeartbeatResult, RunView, WaitResult, RunPage, TaskPage, EventPage,
-                 WorkerPage, AuditPage, HistoryPage, TaskStats, RerunResult>;
+                 WorkerPage, AuditPage, HistoryPage, TaskStats, RerunResult, UpdateStatusResult>;
 
 }  // namespace quorate::service::task

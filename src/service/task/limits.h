@@ -38,6 +38,8 @@ inline constexpr size_t kTaskBatchMax = 1'000;
 inline constexpr uint64_t kTasksOfRunMax = 1'000'000;
 inline constexpr size_t kTaskRunsMax = 100'000;
 inline constexpr size_t kTaskWorkersMax = 10'000;
+// The maximum total size of a worker's attributes. Each status update rewrites all of them.
+inline constexpr size_t kWorkerAttributeBytesMax = 4 * 1024;
 // The maximum total size of a group's task records. The records must fit into memory and into a
 // snapshot. At the limit, the group rejects new tasks and new shared data of runs. It still accepts
 // task results, but drops their message, output and return value.

@@ -43,6 +43,12 @@ struct AttemptId {
 };
 [[nodiscard]] std::string text_of(const AttemptId& attempt);
 
+// The rolling run receives the tasks of clients that name no run, and identify a task by its name.
+// When it can accept no more tasks, it gets a name with kClosedRunPrefix, and a new run replaces
+// it.
+inline constexpr std::string_view kRollingRun = "tasks";
+inline constexpr std::string_view kClosedRunPrefix = "tasks-closed-";
+
 enum class RunState : uint8_t {
   kOpen = 0,    // more tasks may be submitted
   kSealed = 1,  // no more tasks may be added

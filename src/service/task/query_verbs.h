@@ -125,6 +125,7 @@ struct ListResults {
           "Also return each task's output, return value and earlier attempts (default: false)."};
   static constexpr Rule kPayloads = {.text =
                                          "Also return the payload of each task (default: false)."};
+  static constexpr Rule kName = {.max = limits::kTaskNameBytesMax, .internal = true};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -133,6 +134,8 @@ struct ListResults {
   uint64_t after = 0;
   uint64_t limit = 0;
   bool payloads = false;
+  // If set, the page has only the newest task with this name in kRollingRun or its predecessors.
+  std::string_view name = {};
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
@@ -141,6 +144,7 @@ struct ListResults {
     io("after", self.after, kAfterTask);
     io("limit", self.limit, kLimitOfPage);
     io("payloads", self.payloads, kPayloads);
+    io("name", self.name, kName);
   }
   bool operator==(const ListResults&) const = default;
 };

@@ -100,6 +100,8 @@ struct WorkerRecord {
   uint64_t done = 0;
   uint64_t failed = 0;
   Stamp registered_at = {};
+  std::string_view status = {};
+  std::vector<WorkerAttribute> attributes = {};
   static void fields(auto& self, auto& io) {
     io("instance", self.instance);
     io("cpu", self.cpu);
@@ -116,6 +118,8 @@ struct WorkerRecord {
     io("done", self.done);
     io("failed", self.failed);
     io("registered_at", self.registered_at);
+    io("status", self.status);
+    io("attributes", self.attributes);
   }
   bool operator==(const WorkerRecord&) const = default;
 };

@@ -39,6 +39,10 @@ size_t size_of_task(const Submit::Task& task) {
 // the deadline timer, so this timer borrows the key of the run's shared data.
 std::string work_item(RunNumber run) { return run_key(RecordKind::kShared, run); }
 
+bool accepts_tasks(const RunRecord& run) {
+  return run.state == RunState::kOpen && run.outcome == RunOutcome::kNone;
+}
+
 Stamp end_of_time(const RunRecord& run) {
   const Duration limit = run.settings.time_limit;
   if (limit == Duration()) {
@@ -95,10 +99,51 @@ void finish_if_done(Run& run, const ApplyContext& context) {
 
 // ---- submitting ---------------------------------------------------------------------------------
 
+Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
+  Run* const current = scheduler_.find_run(command.pool, command.run);
+  if (!command.is_rolling || current == nullptr) {
+    return add_tasks(command, context);
+  }
+  const Submit::Task& task = command.tasks.front();
+  const auto known = current->by_name.find(task.name);
+  if (known != current->by_name.end() && current->record->outcome == RunOutcome::kNone) {
+    if (scheduler_.task_of(*current, known->second).spec.payload != task.payload) {
+      return Status(Code::kAlreadyExists, "a different task with this id was submitted before");
+    }
+    return SubmitResult{.first = known->second.value(), .known = 1};
+  }
+  if (!accepts_tasks(*current->record) || current->record->tasks == limits::kTasksOfRunMax) {
+    // A rejected command must change nothing, so check first that the new run will accept the task.
+    RETURN_IF_ERROR(check_tasks(nullptr, command, 1, 0));
+    RETURN_IF_ERROR(check_shared(nullptr, command.plan));
+    if (scheduler_.runs().size() >= limits::kTaskRunsMax) {
+      return full_of("runs");
+    }
+    close_rolling(*current, context);
+  }
+  return add_tasks(command, context);
+}
+
+void RunLifecycle::close_rolling(Run& run, const ApplyContext& context) {
+  std::string name;
+  uint64_t suffix = run.number.value();
+  do {
+    name = std::string(kClosedRunPrefix) + std::to_string(suffix++);
+  } while (!run.pool->names.emplace(name, run.number).second);
+  run.pool->names.erase(run.pool->names.find(kRollingRun));
+  RunRecord record = *run.record;
+  record.name = name;
+  record.state = std::max(record.state, RunState::kSealed);
+  run.record = OwnedVerb<RunRecord>(record);
+  finish_if_done(run, context);
+  scheduler_.touch(run);
+  schedule(run);
+}
+
 // Adds tasks to a run, and creates the run if necessary. A client may safely repeat a submission:
 // if the run already has a task at a position, the submitted task is skipped and counted as
 // `known`.
-Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
+Answer RunLifecycle::add_tasks(const Submit& command, const ApplyContext& context) {
   const Run* const before = scheduler_.find_run(command.pool, command.run);
   const uint64_t there = before == nullptr ? 0 : before->record->tasks;
   const uint64_t first = command.first == 0 ? there + 1 : command.first;
@@ -142,8 +187,7 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
   if (added == 0) {
     return Status::success();
   }
-  if (run != nullptr &&
-      (run->record->state != RunState::kOpen || run->record->outcome != RunOutcome::kNone)) {
+  if (run != nullptr && !accepts_tasks(*run->record)) {
     return Status(Code::kPreconditionFailed,
                   "the run accepts no more tasks: it was sealed, or has ended. Choose another "
                   "name, or drop the old run first");

@@ -45,6 +45,9 @@ class RunLifecycle {
   [[nodiscard]] bool has_steps() const { return steps_left_ > 0; }
 
  private:
+  Answer add_tasks(const Submit& command, const ApplyContext& context);
+  // Seals and renames the rolling run. Its unfinished tasks continue.
+  void close_rolling(Run& run, const ApplyContext& context);
   void configure(Run& run, const SettingsUpdate& plan);
   [[nodiscard]] Status check_tasks(const Run* run, const Submit& command, uint64_t first,
                                    size_t known) const;

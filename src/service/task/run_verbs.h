@@ -218,6 +218,7 @@ struct Submit {
   static constexpr Rule kLast = {
       .text = "No more tasks will follow, so the run ends after its last task (default: false).",
       .example = "true"};
+  static constexpr Rule kRolling = {.internal = true};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -225,6 +226,9 @@ struct Submit {
   std::vector<Task> tasks = {};
   bool last = false;
   SettingsUpdate plan = {};
+  // Set for a submission to kRollingRun. Its task is deduplicated by name, and opens a new run if
+  // the current one accepts no more tasks.
+  bool is_rolling = false;
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
@@ -232,8 +236,12 @@ struct Submit {
     io("tasks", self.tasks, kTasks);
     io("last", self.last, kLast);
     io("", self.plan);
+    io("rolling", self.is_rolling, kRolling);
   }
   [[nodiscard]] FieldError error() const {
+    if (is_rolling && (run != kRollingRun || tasks.size() != 1 || first != 0)) {
+      return {Code::kInvalidArgument, "a rolling submission must append one task to 'tasks'"};
+    }
     size_t bytes = 0;
     size_t others = 0;
     for (const Task& task : tasks) {

@@ -117,6 +117,8 @@ struct Run {
   // the ListEvents query.
   std::map<Sequence, TaskNumber> ended = {};
   std::map<Sequence, TaskNumber> changed = {};  // like `ended`, for unfinished tasks
+  // The newest task with each name. Only kRollingRun and its predecessors have this index.
+  std::map<std::string, TaskNumber, std::less<>> by_name = {};
   // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
   // running. They keep their resources and locks until the worker confirms the exit.
   std::set<std::pair<TaskNumber, Sequence>> stopping = {};
@@ -131,6 +133,11 @@ struct Run {
   bool stands = false;  // true while the run is in the scheduling queue (Pool::order)
   bool is_touched = false;
 
+  void index_name(const Task& task) {
+    if (record->name == kRollingRun || record->name.starts_with(kClosedRunPrefix)) {
+      by_name.insert_or_assign(std::string(task.spec.name), task.number);
+    }
+  }
   // stand_in_line() adds a task to the run's queues of waiting tasks (`lines`), and leave_line()
   // removes the task. Run's methods never change the table, so the views in `task` stay valid.
   void stand_in_line(const Task& task, RequirementClass& shape);

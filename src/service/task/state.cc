@@ -391,7 +391,41 @@ size_t size_of(const TaskView& task) {
   return bytes;
 }
 
+// Returns the newest of the rolling run and its predecessors that has a task with the name, or
+// null.
+const Run* find_run_with_task(const SchedulerIndex& scheduler, const ListResults& query) {
+  const Pool* const pool = scheduler.find_pool(query.pool);
+  if (pool == nullptr) {
+    return nullptr;
+  }
+  const Run* newest = nullptr;
+  for (auto at = pool->names.lower_bound(kRollingRun);
+       at != pool->names.end() && at->first.starts_with(kRollingRun); ++at) {
+    const Run& run = scheduler.runs().at(at->second);
+    if (run.by_name.contains(query.name) && (newest == nullptr || newest->number < run.number)) {
+      newest = &run;
+    }
+  }
+  return newest;
+}
+
+Answer find_named_task(const SchedulerIndex& scheduler, const ListResults& query) {
+  const Run* const run = find_run_with_task(scheduler, query);
+  if (run == nullptr) {
+    return Status(Code::kNotFound, "there is no task with this id");
+  }
+  const Task task = scheduler.task_of(*run, run->by_name.find(query.name)->second);
+  WaitExplainer explainer;
+  TaskView view = view_of(scheduler, *run, task, query.details);
+  view.why = why_of(scheduler, *run, task, explainer);
+  view.payload = query.payloads ? task.spec.payload : std::string_view();
+  return TaskPage{.tasks = {std::move(view)}};
+}
+
 Answer answer(const SchedulerIndex& scheduler, const ListResults& query) {
+  if (!query.name.empty()) {
+    return find_named_task(scheduler, query);
+  }
   const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
@@ -516,7 +550,9 @@ Answer answer(const SchedulerIndex& scheduler, const ListWorkers& query) {
                             .running = worker->running(),
                             .done = record.done,
                             .failed = record.failed,
-                            .registered_at = record.registered_at});
+                            .registered_at = record.registered_at,
+                            .status = record.status,
+                            .attributes = record.attributes});
   }
   return page;
 }

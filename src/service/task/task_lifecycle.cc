@@ -222,12 +222,15 @@ void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& given) 
     task.spec.expected = suites_.expected(test_key(run.pool->name, suite, given.name));
   }
   run.record->tasks = number.value();
+  run.index_name(task);
   enter(run, task);
   table_.put(task_key(run.number, number, TaskRecordKind::kSpec), encoded(task.spec));
 }
 
 void TaskLifecycle::erase(Run& run, TaskNumber number) {
-  leave(run, scheduler_.task_of(run, number));
+  const Task task = scheduler_.task_of(run, number);
+  run.by_name.erase(std::string(task.spec.name));
+  leave(run, task);
   std::string prefix = task_key(run.number, number, TaskRecordKind::kSpec);
   // Without its last byte, the key is the prefix of all records of the task.
   prefix.pop_back();
@@ -559,6 +562,7 @@ bool TaskLifecycle::restore(const ParsedTableKey& parts, std::string_view record
     if (!read_value(record, task.spec)) {
       return false;
     }
+    run->index_name(task);
     enter(*run, task);
     return true;
   }

@@ -23,7 +23,7 @@ namespace quorate::service::task {
 
 // The encoding of a verb contains its index in this variant, so new alternatives must be appended.
 using Command = std::variant<Submit, Configure, Cancel, Drop, Register, LeaseTasks, ReturnTasks,
-                             Report, Drain, Leave, RunDue, Rerun>;
+                             Report, Drain, Leave, RunDue, Rerun, UpdateStatus>;
 
 using Query = std::variant<Info, Wait, List, ListResults, ListEvents, ListWorkers, Audit, History,
                            Heartbeat, Stats, FetchAssigned>;

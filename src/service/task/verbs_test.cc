@@ -47,12 +47,12 @@ std::vector<GoldenEncoding<Command>> commands() {
   return {
       {Submit{"r", "p", 4, {full_task()}, true, {.priority = 7}},
        "0001720170040101740178016602030101670101016c0101620101010102c0843dc0843d0104"
-       "0161010107000000000000000000"},
+       "016101010700000000000000000000"},
       {Configure{"r", "p", {.weight = 2, .suite = "s"}}, "010172017000010200000000000101730000"},
       {Cancel{"r", "p", {TaskNumber(2)}, "w"}, "020172017001020177"},
       {Drop{"r", "p"}, "0301720170"},
-      {Register{"w", "p", 2, 3, {{"g", 1}}, {"b"}, kSecond, "a:1"},
-       "0401770170020301016701010162c0843d03613a31"},
+      {Register{"w", "p", 2, 3, {{"g", 1}}, {"b"}, kSecond, "a:1", "s", {{"n", "v"}}},
+       "0401770170020301016701010162c0843d03613a31017301016e0176"},
       {LeaseTasks{"w", "p", Sequence(7), 8, 9, {kLeased}, true},
        "05017701700708090103"
        "11ac0201"},
@@ -62,6 +62,7 @@ std::vector<GoldenEncoding<Command>> commands() {
       {Leave{"w", "p"}, "0901770170"},
       {RunDue{kAt, 5, {{"s", kSecond}}}, "0a630000000000000005010173c0843d"},
       {Rerun{"r", "p", {TaskNumber(2)}}, "0b017201700102"},
+      {UpdateStatus{"w", "p", "s", {{"n", "v"}}}, "0c0177017001017301016e0176"},
   };
 }
 
@@ -69,8 +70,8 @@ std::vector<GoldenEncoding<Query>> queries() {
   return {{Info{"r", "p"}, "0001720170"},
           {Wait{"r", "p"}, "0101720170"},
           {List{"r", "p", 3, 4, List::StateFilter::kFailed}, "0201720170030402"},
-          {ListResults{"r", "p", ListResults::StateFilter::kFlaky, true, 3, 4, true},
-           "03017201700201030401"},
+          {ListResults{"r", "p", ListResults::StateFilter::kFlaky, true, 3, 4, true, "t"},
+           "030172017002010304010174"},
           {ListEvents{"r", "p", Sequence(3), true, 4, true}, "040172017003010401"},
           {ListWorkers{"p", "w", 4}, "050170017704"},
           {Audit{"r", "p", 3, 4}, "06017201700304"},
@@ -130,16 +131,38 @@ std::vector<Answer> answers() {
                 true},
       HistoryPage{{{"t", kSecond, 1, 2, 3, "pFf"}}, true, "t"},
       TaskStats{1, 2, 3, counts},
-      RerunResult{"r"}};
+      RerunResult{"r"},
+      UpdateStatusResult{true}};
 }
 
 TEST(task_verbs, the_encoding_of_commands_is_stable) { expect_golden(commands()); }
 TEST(task_verbs, the_encoding_of_queries_is_stable) { expect_golden(queries()); }
 
+TEST(task_verbs, tasks_of_closed_rolling_runs_are_found_by_name_after_a_snapshot) {
+  State state;
+  uint64_t index = 0;
+  for (const char* const name : {"a", "b"}) {
+    (void)state.apply(
+        Submit{.run = kRollingRun, .tasks = {{.name = name}}, .last = true, .is_rolling = true},
+        {kAt, Index(++index)});
+    state.check_invariants();
+  }
+  std::string image;
+  for (const auto source = state.freeze(); source->next(4'096, image);) {
+  }
+  State restored;
+  restored.restore_begin();
+  ASSERT_TRUE(restored.restore_piece(image).ok() && restored.restore_end().ok());
+  for (const char* const name : {"a", "b"}) {
+    const Answer found = restored.query(ListResults{.run = kRollingRun, .name = name}, kAt);
+    EXPECT_EQ(std::get<TaskPage>(found).tasks.at(0).name, name);
+  }
+}
+
 TEST(task_verbs, records_of_all_releases_are_read) {
   expect_record<GroupCounters>({"010203040166"});
   expect_record<WorkerRecord>(
-      {"01020301016606010169016a0a0b00000000000000010d010f10111200000000000000"});
+      {"01020301016606010169016a0a0b00000000000000010d010f1011120000000000000001740101760177"});
   expect_record<RunRecord>(
       {"0162016303040506070809016b0b0204016f01101112131415161718191a1b1c1d1e1f20210000"
        "000000000022000000000000002300000000000000"});

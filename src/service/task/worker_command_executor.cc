@@ -34,12 +34,33 @@ Answer WorkerCommandExecutor::run(const Register& command, const ApplyContext& c
                                            .leases = std::max<uint64_t>(old.leases, 1),
                                            .done = old.done,
                                            .failed = old.failed,
-                                           .registered_at = context.at});
+                                           .registered_at = context.at,
+                                           .status = command.status,
+                                           .attributes = command.attributes});
   pool.cpu += command.cpu - old.cpu;
   extend(worker, context.at + command.lease);
   ++pool.changes;
   scheduler_.bump_wake_count();
   return RegisterResult{worker.record->instance};
+}
+
+Answer WorkerCommandExecutor::run(const UpdateStatus& command, const ApplyContext& context) {
+  Worker* const worker = scheduler_.find_worker(command.pool, command.worker);
+  if (worker == nullptr) {
+    return no_such_worker();
+  }
+  WorkerRecord record = *worker->record;
+  record.status = command.status.value_or(record.status);
+  for (const WorkerAttribute& given : command.attributes) {
+    std::erase_if(record.attributes, [&](const auto& old) { return old.name == given.name; });
+    record.attributes.push_back(given);
+  }
+  if (const FieldError error = attributes_error(record.attributes); error.code != Code::kOk) {
+    return Status(error.code, std::string(error.text));
+  }
+  worker->record = OwnedVerb<WorkerRecord>(record);
+  extend(*worker, context.at + record.lease);
+  return UpdateStatusResult{record.draining};
 }
 
 void WorkerCommandExecutor::extend(Worker& worker, Stamp lease_end) {

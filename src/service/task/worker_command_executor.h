@@ -40,6 +40,7 @@ class WorkerCommandExecutor {
   // Returns true if the current command may begin another search for a task.
   [[nodiscard]] bool may_search() const { return search_steps_ < limits::kTaskSearchStepsMax; }
   Answer run(const Register& command, const ApplyContext& context);
+  Answer run(const UpdateStatus& command, const ApplyContext& context);
   Answer run(const ReturnTasks& command, const ApplyContext& context);
   Answer run(const Report& command, const ApplyContext& context);
   Answer run(const Drain& command, const ApplyContext& context);

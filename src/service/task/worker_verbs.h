@@ -20,12 +20,14 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/caller.h"
 #include "base/limits.h"
+#include "base/text.h"
 #include "service/task/answers.h"
 #include "service/task/limits.h"
 #include "service/task/run_verbs.h"
@@ -48,6 +50,28 @@ inline constexpr Rule kHeld = {
     .text = "All attempts of the worker whose results have not been acknowledged yet.",
     .example = R"(["3-17-4711"])",
     .each = &kAttempt};
+inline constexpr Rule kWorkerStatus = {
+    .max = limits::kNameBytesMax,
+    .text = "A status to show for the worker. It does not affect which tasks the worker gets.",
+    .example = R"("running")"};
+inline constexpr Rule kAttributes = {.max = limits::kTaskNeedsMax,
+                                     .text = "Names and values to show for the worker.",
+                                     .example = R"({"cpu_usage":"80"})",
+                                     .word = "attribute"};
+
+[[nodiscard]] inline FieldError attributes_error(const std::vector<WorkerAttribute>& attributes) {
+  size_t bytes = 0;
+  for (const WorkerAttribute& attribute : attributes) {
+    if (!is_utf8(attribute.name)) {
+      return {Code::kInvalidArgument, "the names of attributes must be UTF-8"};
+    }
+    bytes += attribute.name.size() + attribute.value.size();
+  }
+  if (attributes.size() > kAttributes.max || bytes > limits::kWorkerAttributeBytesMax) {
+    return {Code::kTooLarge, "a worker must have at most 64 attributes of 4 KiB together"};
+  }
+  return FieldError();
+}
 
 // Registers a process under a worker name, and fences off any earlier process with that name. When
 // the new process first asks for tasks (LeaseTasks), the tasks leased to the old process are
@@ -90,6 +114,8 @@ struct Register {
   std::vector<std::string_view> labels = {};
   Duration lease = Duration::seconds(10);
   std::string_view address = {};
+  std::string_view status = {};
+  std::vector<WorkerAttribute> attributes = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
@@ -99,8 +125,36 @@ struct Register {
     io("labels", self.labels, kLabels);
     io("lease", self.lease, kLease);
     io("address", self.address, kAddress);
+    io("status", self.status, kWorkerStatus);
+    io("attributes", self.attributes, kAttributes);
   }
+  [[nodiscard]] FieldError error() const { return attributes_error(attributes); }
   bool operator==(const Register&) const = default;
+};
+
+struct UpdateStatus {
+  using Answer = UpdateStatusResult;
+  static constexpr Verb kVerb = {
+      .name = "status",
+      .text =
+          "Store the status and attributes of a worker, and renew its lease. A status or an "
+          "attribute that is omitted keeps its value.",
+      .rights = kToWork,
+      .http = "POST /v1/workers/{worker...}/status",
+      .word = "-"};
+
+  std::string_view worker = {};
+  std::string_view pool = kDefaultPool;
+  std::optional<std::string_view> status = {};
+  std::vector<WorkerAttribute> attributes = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("worker", self.worker, kWorkerName);
+    io("pool", self.pool, kWorkPool);
+    io("status", self.status, kWorkerStatus);
+    io("attributes", self.attributes, kAttributes);
+  }
+  [[nodiscard]] FieldError error() const { return attributes_error(attributes); }
+  bool operator==(const UpdateStatus&) const = default;
 };
 
 struct ReturnTasks;

@@ -17,6 +17,8 @@ interface Worker {
   cpu_used: number
   memory: number
   labels?: string[]
+  status?: string
+  attributes?: Record<string, string>
   draining: boolean
   running: number
   done: number
@@ -90,6 +92,7 @@ function Workers({ workers }: { workers: Worker[] | null }) {
         empty={workers ? <Nothing text="No worker runs." command="quorate worker" /> : ' '}
         columns={[
           { title: 'Worker', class: 'half', cell: (worker) => <span class="cut"><span class="mono">{worker.name}</span>{worker.draining && <span class="tag">takes no more tasks</span>}</span> },
+          { title: 'Status', cell: (worker) => <span class="cut" title={attributesOf(worker)}>{worker.status ?? (worker.running ? 'busy' : 'idle')}</span> },
           { title: 'Pool', wide: true, cell: (worker) => worker.pool },
           { title: 'Labels', wide: true, class: 'spare half', cell: (worker) => <span class="second cut" title={labelsOf(worker)}>{labelsOf(worker)}</span> },
           { title: 'Running', number: true, cell: (worker) => count(worker.running) },
@@ -102,6 +105,7 @@ function Workers({ workers }: { workers: Worker[] | null }) {
   )
 }
 
+const attributesOf = (worker: Worker) => Object.entries(worker.attributes ?? {}).map(([name, value]) => `${name}: ${value}`).join('\n')
 const labelsOf = (worker: Worker) => (worker.labels ?? []).filter((label) => label !== worker.name).join(', ')
 
 function AllRuns() {

@@ -486,6 +486,7 @@ std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
   return {shown(worker.name),
           shown(worker.pool),
           worker.draining ? "draining" : load,
+          shown(worker.status),
           labels,
           std::to_string(worker.cpu_used) + "/" + std::to_string(worker.cpu),
           std::to_string(worker.running),
@@ -494,13 +495,13 @@ std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
 }
 
 ExitCode list_workers(CommandContext& session) {
-  return show(session, ask(session, task::ListWorkers{}, {"--pool"}),
-              [](const task::WorkerPage& page) {
-                std::vector<std::vector<std::string>> rows = {
-                    {"NAME", "POOL", "STATE", "LABELS", "CPU", "RUNNING", "DONE", "FAILED"}};
-                std::ranges::transform(page.workers, std::back_inserter(rows), row_of_worker);
-                return table(rows, 4);
-              });
+  return show(
+      session, ask(session, task::ListWorkers{}, {"--pool"}), [](const task::WorkerPage& page) {
+        std::vector<std::vector<std::string>> rows = {
+            {"NAME", "POOL", "STATE", "STATUS", "LABELS", "CPU", "RUNNING", "DONE", "FAILED"}};
+        std::ranges::transform(page.workers, std::back_inserter(rows), row_of_worker);
+        return table(rows, 5);
+      });
 }
 
 ExitCode drain_worker(CommandContext& session) {

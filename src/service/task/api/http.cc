@@ -2,7 +2,10 @@
 #include "service/task/api/protocols.h"
 
 #include <boost/json/array.hpp>
+#include <boost/json/serialize.hpp>
 
+#include <algorithm>
+#include <charconv>
 #include <deque>
 #include <memory>
 #include <string>
@@ -210,10 +213,9 @@ namespace {
 
 // ---- paths of older coordinators ----------------------------------------------------------------
 //
-// Clients written for older test coordinators send fields that Quorate does not interpret. In a
-// submitted task, these fields are kept in the payload; in other requests they are ignored. All
-// tasks of these clients go into the run named kRun, in the default pool. That run never ends.
-constexpr std::string_view kRun = "tasks";
+// Clients written for older test coordinators send fields that Quorate does not interpret. A task
+// keeps them in its payload, and a worker as attributes. All tasks of these clients go into
+// task::kRollingRun, in the default pool.
 constexpr Duration kOldLease = Duration::seconds(60);
 
 struct TaskDoneRequest {
@@ -248,96 +250,176 @@ Result<std::string> read_id(const json::object& body, std::string_view name) {
   return **id;
 }
 
-// Returns the strings in a JSON array, and skips its other elements. The result is empty if `list`
-// is not an array.
-std::vector<std::string_view> texts_of(const json::value* list) {
-  std::vector<std::string_view> texts;
-  if (list != nullptr && list->is_array()) {
-    for (const json::value& item : list->get_array()) {
-      if (item.is_string()) {
-        texts.emplace_back(item.get_string().data(), item.get_string().size());
-      }
+Result<std::vector<std::string_view>> read_capabilities(const json::object& object) {
+  std::vector<std::string_view> labels;
+  const json::value* const list = object.if_contains("capabilities");
+  if (list == nullptr) {
+    return labels;
+  }
+  if (!list->is_array() || !std::ranges::all_of(list->get_array(), &json::value::is_string)) {
+    return wrong(R"('capabilities' must be a list of strings, such as ["cuda"])");
+  }
+  for (const json::value& item : list->get_array()) {
+    labels.emplace_back(item.get_string().data(), item.get_string().size());
+  }
+  return labels;
+}
+
+// Any other requirement is refused, because the task could run on a worker that does not meet it.
+Result<std::vector<std::string_view>> read_requirements(const json::object& body) {
+  const json::value* const needs = body.if_contains("worker_requirements");
+  if (needs == nullptr) {
+    return std::vector<std::string_view>();
+  }
+  if (!needs->is_object()) {
+    return wrong("'worker_requirements' must be an object");
+  }
+  RETURN_IF_ERROR(check_fields(needs->get_object(), {"capabilities"}));
+  return read_capabilities(needs->get_object());
+}
+
+// Returns the fields of a worker that have no meaning to the cluster. A value that is not a string
+// becomes its JSON text, which `arena` owns.
+std::vector<task::WorkerAttribute> attributes_of(const json::object& body,
+                                                 DecodedBytesArena& arena) {
+  std::vector<task::WorkerAttribute> attributes;
+  for (const auto& field : body) {
+    const std::string_view name(field.key().data(), field.key().size());
+    if (name == "worker_id" || name == "status" || name == "capabilities") {
+      continue;
+    }
+    if (const json::string* const text = field.value().if_string()) {
+      attributes.push_back({name, {text->data(), text->size()}});
+    } else if (const double* const number = field.value().if_double()) {
+      char digits[32];  // json::serialize() would write 80.5 as 8.05E1
+      char* const end = std::to_chars(digits, std::end(digits), *number).ptr;
+      attributes.push_back({name, arena.emplace_back(digits, end)});
+    } else {
+      attributes.push_back({name, arena.emplace_back(json::serialize(field.value()))});
     }
   }
-  return texts;
+  return attributes;
 }
 
 Status register_worker(const RunStreamDependencies& parts, const Request& request,
                        const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
-  const Result<json::object> body = parse_object(request.body);
-  RETURN_IF_ERROR(body);
-  const Result<std::string> id = read_id(*body, "worker_id");
-  RETURN_IF_ERROR(id);
-  parts.api.call(
-      task::Register{
-          .worker = *id, .labels = texts_of(body->if_contains("capabilities")), .lease = kOldLease},
-      {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-      confirm(parts, responder, *id));
+  FirstError read;
+  const CallOptions call = read(read_call_options(request));
+  const json::object body = read(parse_object(request.body));
+  const std::string id = read(read_id(body, "worker_id"));
+  const std::string status = read(text_field(body, "status")).value_or("");
+  DecodedBytesArena arena;
+  const task::Register command = {.worker = id,
+                                  .labels = read(read_capabilities(body)),
+                                  .lease = kOldLease,
+                                  .status = status,
+                                  .attributes = attributes_of(body, arena)};
+  RETURN_IF_ERROR(read.status());
+  parts.api.call(command, {.timeout = call.timeout, .caller = call.caller, .key = call.key},
+                 confirm(parts, responder, id));
   return Status::success();
 }
 
 Status update_worker(const RunStreamDependencies& parts, const Request& request,
                      const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
-  const Result<json::object> body = parse_object(request.body);
-  RETURN_IF_ERROR(body);
-  const Result<std::string> id = read_id(*body, "worker_id");
-  RETURN_IF_ERROR(id);
-  parts.api.call(task::Heartbeat{.worker = *id}, {.timeout = call->timeout, .caller = call->caller},
-                 confirm(parts, responder, *id));
+  FirstError read;
+  const CallOptions call = read(read_call_options(request));
+  const json::object body = read(parse_object(request.body));
+  const std::string id = read(read_id(body, "worker_id"));
+  const std::optional<std::string> status = read(text_field(body, "status"));
+  RETURN_IF_ERROR(read.status());
+  if (body.contains("capabilities")) {
+    return wrong("a status update cannot change 'capabilities': register the worker again");
+  }
+  DecodedBytesArena arena;
+  parts.api.call(
+      task::UpdateStatus{.worker = id, .status = status, .attributes = attributes_of(body, arena)},
+      {.timeout = call.timeout, .caller = call.caller, .key = call.key},
+      confirm(parts, responder, id));
   return Status::success();
 }
 
-// The task's id serves as the default idempotency key, so a retried request adds no second task.
 Status submit_task(const RunStreamDependencies& parts, const Request& request,
                    const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
-  const Result<json::object> body = parse_object(request.body);
-  RETURN_IF_ERROR(body);
-  const Result<std::string> id = read_id(*body, "task_id");
-  RETURN_IF_ERROR(id);
-  const json::value* const needs = body->if_contains("worker_requirements");
-  const json::value* labels = nullptr;
-  if (needs != nullptr && needs->is_object()) {
-    labels = needs->get_object().if_contains("capabilities");
-  }
-  const state::IdempotencyKey key =
-      call->key.none() ? state::IdempotencyKey::of("task " + *id) : call->key;
-  parts.api.call(
-      task::Submit{.run = kRun,
-                   .tasks = {{.name = *id, .payload = request.body, .labels = texts_of(labels)}}},
-      {.timeout = call->timeout, .caller = call->caller, .key = key},
-      confirm(parts, responder, *id));
+  FirstError read;
+  const CallOptions call = read(read_call_options(request));
+  const json::object body = read(parse_object(request.body));
+  const std::string id = read(read_id(body, "task_id"));
+  const std::vector<std::string_view> labels = read(read_requirements(body));
+  RETURN_IF_ERROR(read.status());
+  parts.api.call(task::Submit{.run = task::kRollingRun,
+                              .tasks = {{.name = id, .payload = request.body, .labels = labels}},
+                              .is_rolling = true},
+                 {.timeout = call.timeout, .caller = call.caller, .key = call.key},
+                 confirm(parts, responder, id));
+  return Status::success();
+}
+
+Status query_results(const RunStreamDependencies& parts, const Request& request,
+                     const task::ListResults& query, verb::DoneOf<task::ListResults> done) {
+  FirstError read;
+  const CallOptions call = read(read_call_options(request));
+  const state::ReadMode mode = read(read_mode(request));
+  RETURN_IF_ERROR(read.status());
+  parts.api.call(query, {.timeout = call.timeout, .caller = call.caller, .mode = mode},
+                 std::move(done));
   return Status::success();
 }
 
 Status list_tasks(const RunStreamDependencies& parts, const Request& request,
                   const Responder& responder) {
-  const Result<CallOptions> call = read_call_options(request);
-  RETURN_IF_ERROR(call);
-  parts.api.call(task::ListResults{.run = kRun}, {.timeout = call->timeout, .caller = call->caller},
-                 [responder, &clock = parts.clock](const Result<task::TaskPage>& answer,
-                                                   const AnswerOrigin& origin) {
-                   const bool is_new = !answer.ok() && answer.status().code() == Code::kNotFound;
-                   const task::TaskPage none;
-                   Result<verb::AnyAnswerRef> page = verb::AnyAnswerRef(none);
-                   if (answer.ok()) {
-                     page = verb::AnyAnswerRef(*answer);
-                   } else if (!is_new) {
-                     page = answer.status();
-                   }
-                   send_answer(page, origin, clock.wall(), responder);
-                 });
-  return Status::success();
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kQuery);
+  verb::RequestFieldReader input(source);
+  task::ListResults query = {.run = task::kRollingRun};
+  task::ListResults::fields(query, input);
+  RETURN_IF_ERROR(source.finish());
+  return query_results(parts, request, query,
+                       [responder, &clock = parts.clock](const Result<task::TaskPage>& page,
+                                                         const AnswerOrigin& origin) {
+                         if (!page.ok() && page.status().code() != Code::kNotFound) {
+                           return fail_from(responder, page.status(), origin);
+                         }
+                         const task::TaskPage empty;  // the first task creates the run
+                         send_answer(verb::AnyAnswerRef(page.ok() ? *page : empty), origin,
+                                     clock.wall(), responder);
+                       });
+}
+
+Status get_task(const RunStreamDependencies& parts, const Request& request,
+                const Responder& responder) {
+  const task::ListResults query = {
+      .run = task::kRollingRun, .details = true, .payloads = true, .name = request.parameter("id")};
+  if (query.name.empty()) {
+    return wrong("the id of the task must not be empty");
+  }
+  return query_results(parts, request, query,
+                       [responder, &clock = parts.clock](const Result<task::TaskPage>& page,
+                                                         const AnswerOrigin& origin) {
+                         if (!page.ok()) {
+                           return fail_from(responder, page.status(), origin);
+                         }
+                         send_answer(verb::AnyAnswerRef(page->tasks.front()), origin, clock.wall(),
+                                     responder);
+                       });
 }
 
 // ---- the route table ----------------------------------------------------------------------------
 
 constexpr ParameterDoc kOld[] = {kTimeoutParameter};
+constexpr ParameterDoc kListTasks[] = {
+    {"which", ParameterLocation::kQuery, "string", task::ListResults::kWhich.text},
+    {"after", ParameterLocation::kQuery, "integer", task::kAfterTask.text},
+    {"limit", ParameterLocation::kQuery, "integer", task::kLimitOfPage.text},
+    {"details", ParameterLocation::kQuery, "boolean", task::ListResults::kDetails.text},
+    {"payloads", ParameterLocation::kQuery, "boolean", task::ListResults::kPayloads.text},
+    kConsistencyParameter,
+    kBoundParameter,
+    kTimeoutParameter};
+constexpr ParameterDoc kGetTask[] = {
+    {"id", ParameterLocation::kPath, "string", "The task_id with which the task was submitted."},
+    kConsistencyParameter,
+    kBoundParameter,
+    kTimeoutParameter};
 constexpr ParameterDoc kFollow[] = {
     {"run", ParameterLocation::kPath, "string", "Name of the run, which the client chooses."},
     {"pool", ParameterLocation::kQuery, "string", "Name of the worker pool (default: 'default')."},
@@ -364,7 +446,7 @@ constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
       kOld, BodyKind::kRaw, R"({"worker_id":"worker-1","capabilities":["cuda"]})", kConfirmed},
      register_worker},
     {{Method::kPost, "/api/workers/status", kGroup,
-      "Compatibility route: send a worker's heartbeat.", kOld, BodyKind::kRaw,
+      "Compatibility route: store a worker's status, and renew its lease.", kOld, BodyKind::kRaw,
       R"({"worker_id":"worker-1","status":"running"})", kConfirmed},
      update_worker},
     {{Method::kPost, "/api/tasks/submit", kGroup,
@@ -372,9 +454,13 @@ constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
       R"({"task_id":"task-1","type":"benchmark"})", kConfirmed},
      submit_task},
     {{Method::kGet, "/api/tasks", kGroup,
-      "Compatibility route: list the tasks of the run \"tasks\".", kOld, BodyKind::kNone, "",
+      "Compatibility route: list the tasks of the run \"tasks\".", kListTasks, BodyKind::kNone, "",
       R"({"tasks":[{"task":1,"name":"task-1","state":"waiting"}],"more":false})"},
      list_tasks},
+    {{Method::kGet, "/api/tasks/{id...}", kGroup,
+      "Compatibility route: show one task, with its result and the submitted body.", kGetTask,
+      BodyKind::kNone, "", R"({"task":1,"name":"task-1","state":"waiting"})"},
+     get_task},
 };
 
 }  // namespace
