@@ -7,6 +7,7 @@
 
 #include "base/hash.h"
 #include "cli/client/tls.h"
+#include "clients/cpp/batching.h"
 
 namespace quorate::wire {
 namespace {
@@ -31,6 +32,8 @@ constexpr int kPauseDoublingsMax = 5;
 // A node sends at least one message per second on every watch. If a watch receives nothing for this
 // long, the node is considered dead.
 constexpr auto kStreamSilenceMax = std::chrono::seconds(3);
+// The maximum number of dedicated connections that stay open for later blocking calls.
+constexpr size_t kIdleLinksMax = 64;
 
 // Returns 128 random bits as text. They are the prefix of this client's idempotency keys, so that
 // no two clients use the same key.
@@ -56,6 +59,9 @@ bool passes(const Request& request, const Status& error) {
     return request.passes(error);
   }
   const Code code = error.code();
+  if (code == Code::kResourceExhausted && request.is_merged && !request.doubtful) {
+    return false;  // the queue may have room for some of the parts
+  }
   return code == Code::kUnavailable || code == Code::kNotLeader || code == Code::kTimeout ||
          code == Code::kUnknownOutcome ||
          (code == Code::kResourceExhausted && request.tries < kBusyTriesMax);
@@ -132,6 +138,9 @@ ClientCore::~ClientCore() {
         }
       }
     }
+    for (const auto& [node, link] : idle_links_) {
+      link->close();
+    }
     timer_.cancel();
     // Ending a call runs its callback, which may start another call. So loop until no calls remain.
     for (take_new(); !under_way_.empty(); take_new()) {
@@ -187,7 +196,7 @@ void ClientCore::take_new() {
     const std::lock_guard lock(mutex_);
     taken.swap(new_);
   }
-  for (RequestRef& request : taken) {
+  for (RequestRef& request : merge_requests(*this, std::move(taken))) {
     request->place = under_way_.insert(under_way_.end(), request);
     send(request);
   }
@@ -241,7 +250,16 @@ void ClientCore::send_alone(const RequestRef& request) {
     how.silence_max = std::max<std::chrono::nanoseconds>(how.silence_max, kStreamSilenceMax);
     request->bytes = request->stream->command();
   }
-  request->link = link_to(request->node, how);
+  if (request->reuses_link) {
+    // The next request on this connection may wait longer.
+    request->silence_max = std::exchange(how.silence_max, settings_.silence_max + kWaitSilenceMax);
+    if (auto idle = idle_links_.extract(request->node)) {
+      request->link = std::move(idle.mapped());
+    }
+  }
+  if (request->link == nullptr) {
+    request->link = link_to(request->node, how);
+  }
   own_links_.push_back(request->link);
   request->link->add(request);
 }
@@ -252,6 +270,20 @@ void ClientCore::end_alone(Request& request) {
     std::erase(own_links_, request.link);
     request.link.reset();
   }
+}
+
+void ClientCore::keep_link(Request& request) {
+  if (!request.reuses_link || request.link == nullptr) {
+    return;
+  }
+  if (idle_links_.size() == kIdleLinksMax) {
+    // Prefer to close a connection to another node, which may have lost its leadership.
+    const auto first = idle_links_.begin();
+    const auto victim = first->first == request.node ? std::prev(idle_links_.end()) : first;
+    idle_links_.extract(victim).mapped()->close();
+  }
+  std::erase(own_links_, request.link);
+  idle_links_.emplace(request.node, std::move(request.link));
 }
 
 void ClientCore::probe(Request& wait) {
@@ -317,6 +349,7 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
   }
   const bool is_stranger = router_.is_spare(request->node) && may_be_other_cluster(reply.status());
   if (reply.ok() || !(is_stranger || passes(*request, reply.status()))) {
+    keep_link(*request);
     return end(request, std::move(reply));
   }
   const bool was_not_done = reply.status().code() != Code::kUnknownOutcome;

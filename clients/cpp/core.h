@@ -14,6 +14,7 @@
 #include <atomic>
 #include <chrono>
 #include <list>
+#include <map>
 #include <memory>
 #include <mutex>
 #include <string>
@@ -75,6 +76,8 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   // Sends the request over a dedicated connection. This is for streams and blocking calls.
   void send_alone(const RequestRef& request);
   void end_alone(Request& request);
+  // Moves the dedicated connection of a request that has its reply to idle_links_, if allowed.
+  void keep_link(Request& request);
   void flush();
   void sweep();
   void probe(Request& wait);
@@ -90,6 +93,8 @@ class ClientCore final : public NodeConnection::ReplyHandler {
       links_;  // shared connections, by the router's node number
   std::vector<std::shared_ptr<NodeConnection>>
       own_links_;  // dedicated connections of single requests
+  // Dedicated connections without a request, by node number; see Request::reuses_link.
+  std::multimap<size_t, std::shared_ptr<NodeConnection>> idle_links_;
   std::list<RequestRef> under_way_;
   std::vector<RequestRef> resting_;  // requests that wait for their backoff
   bool is_idle_ = true;              // no call was in progress at the last sweep
@@ -123,7 +128,8 @@ template <class T>
 [[nodiscard]] inline Time after(Duration timeout) { return now() + client::nanos(timeout); }
 
 // Encodes the command into the request. A fence adds the prefix "FENCE lock token DOMAIN n", and an
-// idempotency key (`id`) adds "ONCE id".
+// idempotency key (`id`) adds "ONCE id". A caller that will append more words must first set
+// `request.words` to their number.
 inline void set_command(const Words& words, const Fence* fence, std::string_view id,
                         Request& request) {
   std::string token;
@@ -138,7 +144,7 @@ inline void set_command(const Words& words, const Fence* fence, std::string_view
     front.insert(front.end(), {"ONCE", id});
   }
   request.writes = !id.empty();
-  request.words = front.size() + words.size();
+  request.words += front.size() + words.size();
   append_head(request.words, request.bytes);
   append_words(front, request.bytes);
   request.behind_id = id.empty() ? 0 : request.bytes.size();

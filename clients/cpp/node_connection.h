@@ -71,6 +71,15 @@ struct Request {
   std::chrono::nanoseconds silence_max = std::chrono::nanoseconds::max();
   // If set, decides whether an error is retried, in place of the default rule in core.cc.
   bool (*passes)(const Status& error) = nullptr;
+  // The dedicated connection holds no state after the reply, so a later call may use it.
+  bool reuses_link = false;
+
+  // ---- batching (batching.h)
+  // Requests with equal heads may be merged into one command that begins with these words.
+  std::vector<std::string> batch_head;
+  std::string batch_part;  // the encoded words that this request adds to that command
+  size_t batch_words = 0;  // their number
+  bool is_merged = false;
 
   // ---- the state of its attempts
   int tries = 0;

@@ -5,9 +5,11 @@
 
 #include <algorithm>
 
+#include "clients/cpp/batching.h"
 #include "clients/cpp/core.h"
 #include "clients/cpp/verbs.h"
 #include "service/queue/partition_verbs.h"
+#include "verb/check.h"
 
 namespace quorate {
 namespace {
@@ -79,23 +81,39 @@ std::vector<std::string> queue_words(const V& verb) {
 
 wire::Words views_of(const std::vector<std::string>& words) { return {words.begin(), words.end()}; }
 
+// Sends a QUEUE.PRODUCE or QUEUE.ACK that may become a part of a QUEUE.BATCH.
+Pending<uint64_t> write_batchable(wire::ClientCore& core, const wire::Words& words,
+                                  const char* verb) {
+  const wire::RequestWithResult<uint64_t> call(wire::as_number<uint64_t>, core.timeout());
+  const std::string_view name = words[1];
+  call.request->slot = slot_of(name);
+  wire::set_command(words, nullptr, core.next_id(), *call.request);
+  wire::allow_batching({"QUEUE.BATCH", std::string(name), verb}, {words.begin() + 2, words.end()},
+                       *call.request);
+  core.submit(call.request);
+  return call.pending();
+}
+
 // Sends an Ack, a Nack or an Extend with the receipts of the messages.
 template <class V>
-Pending<uint64_t> send_receipts(wire::ClientCore& core, V verb,
+Pending<uint64_t> send_receipts(wire::ClientCore& core, V command,
                                 std::span<const QueueMessage> messages, const Fence* fence) {
   for (const QueueMessage& message : messages) {
     const Result<queue::Receipt> receipt = queue::Receipt::parse(message.receipt);
     if (!receipt.ok()) {
       return wire::refused<uint64_t>(receipt.status().message());
     }
-    verb.receipts.push_back(*receipt);
+    command.receipts.push_back(*receipt);
   }
-  return wire::write_of(core, views_of(queue_words(verb)), {verb.queue, fence},
-                        wire::as_number<uint64_t>);
+  const std::vector<std::string> words = queue_words(command);
+  if (std::same_as<V, queue::Ack> && fence == nullptr && verb::check(command).ok()) {
+    return write_batchable(core, views_of(words), "ACK");
+  }
+  return wire::write_of(core, views_of(words), {command.queue, fence}, wire::as_number<uint64_t>);
 }
 
-// The state of one receive() call. It first asks without waiting, over the shared connection. If
-// the queue is empty, it continues with blocking requests, each on a dedicated connection.
+// The state of one receive() call. A request that does not wait uses the shared connection, and a
+// blocking request has a dedicated one.
 class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
  public:
   ReceiveCall(wire::ClientCore& core, std::string_view name, const ReceiveOptions& options)
@@ -105,10 +123,12 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
         fence_(options.fence == nullptr ? Fence() : *options.fence),
         until_(wire::after(options.wait)) {}
 
-  void ask(std::chrono::milliseconds wait) {
+  void ask(std::chrono::milliseconds left, std::span<const QueueMessage> ack = {}) {
+    const auto wait = std::clamp<std::chrono::milliseconds>(left, {}, kWaitSliceMax);
     const auto request = std::make_shared<wire::Request>();
     request->slot = key_slot_;
     request->waits = wait;
+    request->reuses_link = true;
     request->deadline = wire::after(core_.timeout()) + wait;
     request->done = [self = shared_from_this()](wire::ParsedReply reply) {
       if (reply.ok()) {
@@ -119,6 +139,9 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
     };
     const std::string millis = std::to_string(wait.count());
     wire::Words words = views_of(words_);
+    for (const QueueMessage& message : ack) {
+      words.insert(words.end(), {"ACK", message.receipt});
+    }
     if (wait.count() != 0) {
       words.insert(words.end(), {"WAIT", millis});
     }
@@ -134,7 +157,7 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
     if (!messages.ok() || !messages->empty() || left.count() <= 0) {
       return slot->fill(std::move(messages));
     }
-    ask(std::min<std::chrono::milliseconds>(left, kWaitSliceMax));
+    ask(left);
   }
 
   wire::ClientCore& core_;
@@ -164,6 +187,10 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
     own = client::words_of("queue", queue::Produce::kVerb, client::RequestFields(message));
     words.insert(words.end(), own.begin() + 1, own.end());
   }
+  // An invalid message would force the rest of its batch to be retried, which can change the order.
+  if (options.fence == nullptr && verb::check(queue::Produce{name_, {message}}).ok()) {
+    return write_batchable(*client_.core_, words, "PRODUCE");
+  }
   return wire::write_of(*client_.core_, words, {name_, options.fence}, wire::as_number<uint64_t>);
 }
 
@@ -176,7 +203,11 @@ Pending<std::vector<uint64_t>> Queue::send_many(const std::vector<std::string>& 
 
 Pending<Messages> Queue::receive(const ReceiveOptions& options) {
   const auto receiving = std::make_shared<ReceiveCall>(*client_.core_, name_, options);
-  receiving->ask({});
+  if (options.ack == nullptr) {
+    receiving->ask({});  // stays in order with the earlier calls on the shared connection
+  } else {
+    receiving->ask(std::chrono::milliseconds(options.wait.millis()), *options.ack);
+  }
   return Pending<Messages>(receiving->slot);
 }
 

@@ -47,6 +47,48 @@ TEST_F(ClusterTest, the_queue_client_encodes_commands_and_decodes_their_replies)
   EXPECT_TRUE(jobs.receive().wait().value().empty());
 }
 
+// Runs `start` on the client's I/O thread, so that the calls that it starts are batched.
+template <class Start>
+Task<> start_together(Client& client, Start start) {
+  for (const auto caller = std::this_thread::get_id(); std::this_thread::get_id() == caller;) {
+    (void)co_await client.get("any");
+  }
+  start();
+  co_return true;
+}
+
+TEST_F(ClusterTest, batched_queue_calls_keep_their_order_and_their_own_results) {
+  const auto client = Client::connect({.nodes = nodes_}).value();
+  Queue jobs(*client, "batched");
+  ASSERT_TRUE(jobs.configure({.messages_max = 4}).wait().ok());
+  std::vector<Pending<uint64_t>> calls;
+  start_together(*client, [&] {
+    calls = {jobs.send("a"), jobs.send("b", {.key = "k"}), jobs.send("x", {.priority = 10}),
+             jobs.send("c")};
+  }).wait();
+  EXPECT_EQ(calls[0].wait().value(), 1u);
+  EXPECT_EQ(calls[1].wait().value(), 2u);
+  EXPECT_EQ(calls[2].wait().status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(calls[3].wait().value(), 3u);
+  start_together(*client, [&] { calls = {jobs.send("d"), jobs.send("too many")}; }).wait();
+  EXPECT_EQ(calls[0].wait().value(), 4u);
+  EXPECT_EQ(calls[1].wait().status().code(), Code::kResourceExhausted);
+
+  const Queue::Messages taken = jobs.receive({.limit = 3}).wait().value();
+  EXPECT_EQ(taken.at(1).key, "k");
+  start_together(*client, [&] {
+    calls = {jobs.ack(taken[0]), jobs.ack(taken[0]), jobs.ack({taken[0], taken[1]})};
+  }).wait();
+  EXPECT_EQ(calls[0].wait().value(), 1u);
+  EXPECT_EQ(calls[1].wait().status().code(), Code::kLeaseLost);
+  EXPECT_EQ(calls[2].wait().value(), 1u);
+
+  const auto last = jobs.receive({.wait = Duration::seconds(9), .ack = &taken}).wait().value();
+  EXPECT_EQ(last.at(0).body, "d");
+  EXPECT_TRUE(jobs.receive({.wait = Duration::millis(20), .ack = &last}).wait().value().empty());
+  EXPECT_EQ(jobs.partitions().wait().value().at(0).in_flight, 0u);
+}
+
 TEST_F(ClusterTest, a_blocking_consume_does_not_block_other_calls_of_the_client) {
   const auto client = Client::connect({.nodes = nodes_}).value();
   Queue jobs(*client, "jobs");

@@ -133,6 +133,7 @@ class Admin {
   using Done = UniqueFunction<void(Result<PlannedMoveCounts>)>;
   virtual ~Admin() = default;
 
+  [[nodiscard]] virtual NodeId node_id() const = 0;
   [[nodiscard]] virtual ClusterStatus status() = 0;
   // Like status(), but first asks the other nodes whether they are still ready. status() relies on
   // periodic reports, so it may show a node as ready that has just been stopped.

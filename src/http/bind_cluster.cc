@@ -116,8 +116,10 @@ Status get_status(Admin& admin, const Request&, const Responder& responder) {
 
 // The liveness check. It succeeds whenever the event loop runs, even without a leader. A supervisor
 // should restart the process if this fails, but not if only /readyz fails.
-Status get_health(Admin&, const Request&, const Responder& responder) {
-  responder.send({.content_type = "text/plain", .body = "ok\n"});
+Status get_health(Admin& admin, const Request&, const Responder& responder) {
+  Response response = {.content_type = "text/plain", .body = "ok\n"};
+  response.headers.emplace_back("Quorate-Node", std::to_string(admin.node_id().value()));
+  responder.send(std::move(response));
   return Status::success();
 }
 
@@ -398,7 +400,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .pattern = "/healthz",
       .group = "Cluster",
       .summary = "Liveness check for process supervisors. Returns 200 as long as the process is "
-                 "responsive.",
+                 "responsive. The header Quorate-Node has the id of this node.",
       .answer_example = "ok",
       .access = RouteAccess::kAnyone},
      get_health,

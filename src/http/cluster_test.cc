@@ -14,6 +14,7 @@ namespace {
 
 class RecordingAdmin final : public Admin {
  public:
+  [[nodiscard]] NodeId node_id() const override { return NodeId(1); }
   [[nodiscard]] ClusterStatus status() override {
     ClusterStatus status;
     status.node = NodeId(2);

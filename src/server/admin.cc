@@ -346,6 +346,8 @@ void NodeAdmin::update_leader_uptimes(http::ClusterStatus& status) {
   }
 }
 
+NodeId NodeAdmin::node_id() const { return deps_.node.id(); }
+
 http::ClusterStatus NodeAdmin::status() {
   http::ClusterStatus status;
   status.node = deps_.node.id();

@@ -82,6 +82,7 @@ class NodeAdmin final : public http::Admin {
   };
   explicit NodeAdmin(const Dependencies& deps);
 
+  [[nodiscard]] NodeId node_id() const override;
   [[nodiscard]] http::ClusterStatus status() override;
   void confirm_status(UniqueFunction<void(const http::ClusterStatus&)> done) override;
   [[nodiscard]] bool ready(std::string& why) override;

@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Black-box tests of queues over Redis, HTTP and Python, with killed nodes and paused workers."""
+import asyncio
+import concurrent.futures
 import json
 import os
 import signal
@@ -13,6 +15,8 @@ import redis
 
 from cluster import BINARY, STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
+
+from quorate import aio, calls  # locking.py sets sys.path  # isort: skip
 
 
 @pytest.fixture(scope="module")
@@ -41,6 +45,84 @@ def test_a_stock_redis_client_sends_and_consumes(shared):
             assert client.execute_command("QUEUE.ACK", "by/redis", *receipts) == 3
             with pytest.raises(redis.ResponseError, match="LEASELOST|receipt is stale"):
                 client.execute_command("QUEUE.ACK", "by/redis", receipts[0])
+
+
+@pytest.fixture
+def requests(monkeypatch):
+    """The last word of the path, and the port, of each request that a Python client sends."""
+    sent, request = [], calls.Settings.request
+
+    def note(settings, call, node):
+        sent.append((call.path.rpartition("/")[2], node.port))
+        return request(settings, call, node)
+
+    monkeypatch.setattr(calls.Settings, "request", note)
+    return sent
+
+
+@pytest.mark.parametrize("partitions", [1, 3])
+def test_a_consume_acknowledges_once_and_then_waits(shared, partitions):
+    with queue_of(shared, f"next{partitions}") as jobs:
+        jobs.configure(partitions=partitions)
+        jobs.send("first")
+        first = jobs.receive(wait=20)
+        jobs.send("second", delay=0.2)
+        client = shared.running()[0].client(30)
+        path, receipts = f"/v1/queues/next{partitions}/consume", [first[0].receipt]
+        body = client.post(path, {"wait": "20s", "ack": receipts}).json()
+        assert body["messages"][0]["body"] == "second" and "stale" not in body
+        assert client.post(path, {"wait": "1h", "ack": receipts}).json()["stale"] == receipts
+        client.close()
+        jobs.send("third", delay=0.2)
+        third = jobs.receive(wait=20, ack=first)
+        assert third[0].text == "third" and not jobs.receive(ack=third)
+        assert jobs.stats()["acknowledged"] == 2
+
+
+def test_threads_share_requests_and_each_gets_its_own_result(shared, requests):
+    with queue_of(shared, "threads") as jobs, concurrent.futures.ThreadPoolExecutor(20) as pool:
+        bodies = [str(number) for number in range(200)]
+        sent = dict(zip(pool.map(jobs.send, bodies), bodies))
+        messages = jobs.receive(1000)
+        assert len(sent) == 200 and {each.id: each.text for each in messages} == sent
+        list(pool.map(quorate.Message.ack, messages))
+        assert len(requests) < 300 and jobs.stats()["acknowledged"] == 200
+        mixed = [pool.submit(jobs.send, "x", priority=number) for number in range(20)]
+        assert [each.exception() is None for each in mixed] == [True] * 10 + [False] * 10
+        assert jobs.stats()["waiting"] == 10
+
+
+def test_a_failed_or_cancelled_call_does_not_affect_its_batch(shared, requests):
+    async def outcomes(*started):
+        return [type(each) for each in await asyncio.gather(*started, return_exceptions=True)]
+
+    async def work():
+        async with aio.Queue("tasks", nodes_of(shared), timeout=30) as jobs:
+            sends = [asyncio.create_task(jobs.send(body)) for body in "abc"]
+            await asyncio.sleep(0)
+            sends[0].cancel()
+            assert await asyncio.gather(*sends[1:]) == [2, 3] and len(requests) == 1
+            assert await outcomes(jobs.send("d"), jobs.send("x", priority=10)) == [
+                int, quorate.InvalidArgument]
+            one, two, *_ = [each.receipt for each in await jobs.receive(10)]
+            assert await outcomes(jobs.ack(one), jobs.ack(one), jobs.ack(one, two)) == [
+                list, quorate.LeaseLost, list]
+            await jobs.configure(messages_max=3)
+            sends = [asyncio.create_task(jobs.send(body)) for body in "ef"]
+            assert await next(asyncio.as_completed(sends)) == 5
+            await jobs.purge()
+            assert sorted(await asyncio.gather(*sends)) == [5, 6]
+
+    asyncio.run(work())
+
+
+def test_the_python_client_moves_to_the_leader_of_its_queue(shared, requests):
+    with queue_of(shared, "led") as jobs:
+        jobs.send("x")
+        port = shared.nodes[jobs.partitions()[0]["node"]].http
+    nodes = sorted(nodes_of(shared), key=lambda node: node.endswith(f":{port}"))
+    with quorate.Queue("led", nodes, timeout=30) as jobs:
+        assert any(jobs.send("x") and requests[-1] == ("produce", port) for _ in range(500))
 
 
 def test_a_blocking_consume_waits_for_its_whole_timeout(shared):

@@ -19,17 +19,17 @@ void resize(const QueueMessage& job) { std::cout << "resized " << job.body << st
 // Processes jobs until the queue has been empty for a while. Returns the number of jobs done.
 uint64_t work(Queue& jobs) {
   uint64_t done = 0;
-  for (;;) {
-    const Queue::Messages batch =
-        example::must(jobs.receive({.limit = 32, .wait = Duration::seconds(2)}).wait(), "receive");
-    if (batch.empty()) {
-      return done;
-    }
+  Queue::Messages batch;
+  do {
+    // One request acknowledges the previous batch and receives the next.
+    batch = example::must(
+        jobs.receive({.limit = 32, .wait = Duration::seconds(2), .ack = &batch}).wait(), "receive");
     for (const QueueMessage& job : batch) {
       resize(job);
     }
-    done += example::must(jobs.ack(batch).wait(), "acknowledge");
-  }
+    done += batch.size();
+  } while (!batch.empty());
+  return done;
 }
 
 }  // namespace

@@ -15,7 +15,7 @@
 // extends the lease in time, the message is delivered again: see docs/guide/queues.md.
 //
 // Calls work like those of a Client (client.h), which must outlive the queue. You can make them
-// from any thread.
+// from any thread. Concurrent send() calls share one command, and so do concurrent ack() calls.
 #pragma once
 
 #include <cstdint>
@@ -59,6 +59,9 @@ struct ReceiveOptions {
   Duration lease = {};  // zero: the default of the queue
   Duration wait = {};   // how long to wait for the first message; zero: do not wait
   const Fence* fence = nullptr;
+  // Messages to acknowledge in the same request. Those whose receipts are stale are skipped. Such a
+  // call may overtake earlier calls that have not completed.
+  const std::vector<QueueMessage>* ack = nullptr;
 };
 
 // Settings without a value stay unchanged.

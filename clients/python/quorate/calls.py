@@ -53,7 +53,7 @@ class Connecting(TypedDict, total=False):
 class Call(Generic[T]):
     """A request, and how its response is read."""
     __slots__ = ("method", "path", "body", "headers", "parse", "once", "reads", "may_miss", "stop",
-                 "age")
+                 "age", "may_split")
 
     def __init__(self, method: str, path: str, body: Optional[bytes] = None,
                  headers: Optional[Dict[str, str]] = None, *,
@@ -71,6 +71,11 @@ class Call(Generic[T]):
         self.may_miss = False      # "no such key" is a normal response, not an error
         self.stop: Optional[threading.Event] = None  # see Transport.interrupt()
         self.age = 0.0             # seconds since an earlier call with the same key was sent
+        self.may_split = False     # a batch that no attempt has executed; see BatchRefused
+
+
+class BatchRefused(Exception):
+    """A batch has had no effect, and its parts may succeed if they are sent one by one."""
 
 
 class Lost(Exception):
@@ -178,12 +183,20 @@ class Retry:
     def _after_refusal(self, node: Node, answer: Answer) -> Error:
         last, retry = refusal(answer)
         self._maybe_done = self._maybe_done or retry == "with_key"
+        if self._call.may_split and not self._maybe_done and not isinstance(
+                last, (Unavailable, UnknownOutcome)):
+            raise BatchRefused from last
         if self._call.once and type(last) in (Unavailable, UnknownOutcome):
             self._route.leave(node)
         if retry == "no" or self._call.once:
             raise last  # this is final, and covers the earlier attempts too
         self._told = last
         return last
+
+
+def probe_of(route: Route) -> Call[Any]:
+    """Returns the request that shows whether a node is alive, and which node it is."""
+    return Call("GET", "/healthz", headers={"Quorate-Cluster": route.cluster}, parse=Answer.json)
 
 
 def is_forgotten(error: Error) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import (Any, Callable, Dict, Generic, Iterable, List, Mapping, Optional, Sequence,
                     Tuple, TypedDict, TypeVar, Union, cast)
@@ -91,13 +92,16 @@ class Messages:
         return self._post("produce", {"messages": rows}, fence,
                           lambda answer: list(answer.json()["ids"]))
 
-    def receive(self, limit: int, wait: float, lease: Optional[float],
-                fence: Optional[Fence]) -> Call[List[Dict[str, Any]]]:
-        """The result has the fields of each Delivery. Messages that are lost with a connection are
-        delivered again after their lease, so this call has no idempotency key and is sent once."""
+    def receive(self, limit: int, wait: float, lease: Optional[float], fence: Optional[Fence],
+                ack: List[str]) -> Call[Tuple[List[Dict[str, Any]], bool]]:
+        """The result has the fields of each Delivery, and whether a receipt of `ack` was stale.
+        Messages that are lost with a connection are delivered again after their lease, so this call
+        has no idempotency key and is sent once."""
         body: Dict[str, Any] = {"limit": limit, "wait": duration(wait)}
         if lease is not None:
             body["lease"] = duration(lease)
+        if ack:
+            body["ack"] = ack
         call = self._post("consume", body, fence, _deliveries)
         del call.headers["Idempotency-Key"]
         call.once = True
@@ -108,6 +112,19 @@ class Messages:
         """The result lists the stale receipts."""
         return self._post(verb, {"receipts": list(receipts), **fields}, fence,
                           lambda answer: list(answer.json()["stale"]))
+
+    def merge_sends(self, parts: List[Sequence[Any]]) -> Call[List[Optional[List[int]]]]:
+        def split(answer: Answer) -> List[Optional[List[int]]]:
+            ids = iter(answer.json()["ids"])
+            return [[next(ids) for _ in part] for part in parts]
+
+        rows = [_row(message) for part in parts for message in part]
+        return self._post("produce", {"messages": rows}, None, split)
+
+    def merge_acks(self, parts: List[Sequence[Any]]) -> Call[List[Optional[List[str]]]]:
+        receipts = [receipt for part in parts for receipt in part]
+        return self._post("ack", {"receipts": receipts}, None,
+                          lambda answer: _stale_by_part(parts, answer.json()["stale"]))
 
     def peek(self, dead: bool) -> Pages[Peeked]:
         query = {"limit": _PEEKED_AT_ONCE, **_only_dead(dead)}
@@ -165,8 +182,18 @@ def _fields(row: Mapping[str, Any]) -> Dict[str, Any]:
             "deliveries": row["deliveries"]}
 
 
-def _deliveries(answer: Answer) -> List[Dict[str, Any]]:
-    return [{"receipt": row["receipt"], **_fields(row)} for row in answer.json()["messages"]]
+def _deliveries(answer: Answer) -> Tuple[List[Dict[str, Any]], bool]:
+    body = answer.json()
+    rows = [{"receipt": row["receipt"], **_fields(row)} for row in body["messages"]]
+    return rows, "stale" in body
+
+
+def _stale_by_part(parts: List[Sequence[str]], stale: List[str]) -> List[Optional[List[str]]]:
+    """Returns the stale receipts of each part, or None if it has no others. If a receipt was given
+    twice, its first use counts."""
+    valid = Counter(receipt for part in parts for receipt in part) - Counter(stale)
+    own = [[receipt for receipt in part if not valid.pop(receipt, 0)] for part in parts]
+    return [each if len(each) < len(part) else None for each, part in zip(own, parts)]
 
 
 def _peeked_page(answer: Answer) -> Tuple[List[Peeked], Optional[Query]]:

@@ -2,12 +2,18 @@
 """The addresses of a cluster's nodes, and the choice among them."""
 from __future__ import annotations
 
+import math
 import re
+import time
 from typing import Dict, Iterable, List, NamedTuple, Optional, Tuple, Union
 
 Nodes = Union[str, Iterable[str]]
 
 _ADDRESS = re.compile(r"(?:(https?)://)?(\[[0-9A-Fa-f:.%\w]+\]|[\w.-]+):([0-9]{1,5})/?", re.ASCII)
+# A client looks for the leader after this many consecutive writes that one node has executed, and
+# at most once in this many seconds.
+_LEADER_STREAK = 8
+_SEARCH_INTERVAL = 10.0
 
 
 class Node(NamedTuple):
@@ -51,6 +57,23 @@ class Route:
         self.node = nodes[0]
         self.cluster = "any"  # the cluster id sent with requests; other clusters reject them
         self._said: Dict[Node, str] = {}
+        self._node_id: Optional[str] = None  # the id of `node`, once a search has found it
+        self._leader: Optional[str] = None
+        self._streak, self._searched = 0, -math.inf
+
+    def note_leader(self, leader: str) -> bool:
+        """Records the id of the node that has executed a write. Returns True if the caller should
+        now search the configured nodes for it, and pass the result to follow()."""
+        self._streak = self._streak + 1 if leader == self._leader else 1
+        self._leader = leader
+        if (leader == self._node_id or self._streak < _LEADER_STREAK or len(self._nodes) == 1
+                or time.monotonic() < self._searched + _SEARCH_INTERVAL):
+            return False
+        self._searched = time.monotonic()
+        return True
+
+    def follow(self, node: Node, node_id: str) -> None:
+        self._position, self.node, self._node_id = self._nodes.index(node), node, node_id
 
     def learn(self, node: Node, cluster: Optional[str]) -> None:
         """Pins the cluster id from the first response. If a majority of the nodes later report
@@ -66,4 +89,4 @@ class Route:
         if self.node != node:
             return
         self._position = (self._position + 1) % len(self._nodes)
-        self.node = self._nodes[self._position]
+        self.node, self._node_id = self._nodes[self._position], None

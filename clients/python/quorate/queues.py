@@ -6,6 +6,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Dict, Iterable, Iterator, List, Optional, Union
 
+from .batcher import Batcher
 from .connected import Connected
 from .errors import Unavailable, UnknownOutcome
 from .keys import Options
@@ -37,7 +38,7 @@ class Message(Delivery["Queue"]):
 
 class Queue(Connected):
     """A named queue, which is created by its first message. It takes the options of `Client`, and
-    threads may share it.
+    threads may share it. Their concurrent sends share a request, and so do their acknowledgements.
 
         with quorate.Queue("jobs", nodes) as jobs:
             jobs.send("resize 4711", key="user-7")
@@ -50,6 +51,9 @@ class Queue(Connected):
                  **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self._messages = Messages(name, self._keys)
+        self._transport.follows_leader = True
+        self._sends = Batcher(self._transport, self._messages.merge_sends)
+        self._acks = Batcher(self._transport, self._messages.merge_acks)
 
     def send(self, body: Text, *, fence: Optional[Fence] = None,
              **options: Unpack[Sending]) -> int:
@@ -64,28 +68,39 @@ class Queue(Connected):
         """Sends all messages or none. Each is a body, or a dictionary with "body" and the options
         of send()."""
         messages = batch_of(messages)
-        return self._transport.ask(self._messages.send(messages, fence)) if messages else []
+        if not messages:
+            return []
+        call = self._messages.send(messages, fence)
+        if fence is not None:
+            return self._transport.ask(call)
+        return self._sends.ask(call, messages)
 
     def receive(self, limit: int = 1, *, wait: float = 0, lease: Optional[float] = None,
-                fence: Optional[Fence] = None) -> List[Message]:
-        """Returns up to `limit` messages, or an empty list if none arrives within `wait`
-        seconds."""
+                fence: Optional[Fence] = None, ack: Iterable[Message] = ()) -> List[Message]:
+        """Returns up to `limit` messages, or an empty list if none arrives within `wait` seconds.
+        The same request first acknowledges the messages in `ack`, and skips those whose receipts
+        are stale."""
         timeout, end = self._settings.timeout, time.monotonic() + seconds(wait)
+        receipts = [message.receipt for message in ack]
         while True:
             left = max(end - time.monotonic(), 0)
-            call = self._messages.receive(limit, left, lease, fence)
+            call = self._messages.receive(limit, left, lease, fence, receipts)
             try:
-                return [Message(self, **fields)
-                        for fields in self._transport.ask(call, left + timeout)]
+                rows, has_stale = self._transport.ask(call, left + timeout)
+                if rows or not has_stale:
+                    return [Message(self, **fields) for fields in rows]
+                receipts = []  # a stale receipt has ended the wait early
             except (Unavailable, UnknownOutcome):  # lost messages return after their lease
                 if time.monotonic() > end + timeout:
                     raise
-            time.sleep(0.05)
+                time.sleep(0.05)
 
     def ack(self, *receipts: str, fence: Optional[Fence] = None) -> List[str]:
         """Acknowledges messages, and returns the stale receipts. Raises LeaseLost if all are
         stale."""
-        return self.settle("ack", *receipts, fence=fence)
+        if fence is not None:
+            return self.settle("ack", *receipts, fence=fence)
+        return self._acks.ask(self._messages.settle("ack", receipts, None), receipts)
 
     def peek(self, *, dead: bool = False) -> Iterator[Peeked]:
         """Yields the messages without consuming them; with `dead`, the dead ones instead."""

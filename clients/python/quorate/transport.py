@@ -6,12 +6,13 @@ import os
 import selectors
 import socket
 import ssl
+import threading
 import time
 import weakref
 from typing import Any, Iterator, List, Optional, Set, TypeVar
 
 from .calls import (PROBE_INTERVAL, PROBE_TIMEOUT, PROBES_MAX, WATCH_SILENCE, Call, Retry,
-                    Lines, Lost, Settings, is_good)
+                    Lines, Lost, Settings, is_good, probe_of)
 from .errors import Unauthenticated
 from .http import Answer, Reader
 from .nodes import Node, Route
@@ -48,6 +49,7 @@ class Transport:
         self._idle: List[Link] = []  # needs no lock: append() and pop() are atomic
         self._waiting: Set[Link] = set()
         self._closed = False
+        self.follows_leader = False  # for a client whose writes all go to one group
         _TRANSPORTS.add(self)
 
     def close(self) -> None:
@@ -79,6 +81,8 @@ class Transport:
                 answer = self._try(node, call, retry.begin_attempt())
                 self._route.learn(node, answer.header("quorate-cluster"))
                 if is_good(call, answer):
+                    if self.follows_leader and not call.reads:
+                        self._note_leader(answer.header("quorate-node"))
                     return call.parse(answer)
                 pause = retry.failed(node, answer)
             except Lost as lost:
@@ -118,7 +122,7 @@ class Transport:
             except Lost as lost:
                 if call.once or lost.silent:
                     raise
-                sent = lost.sent
+                sent, call.may_split = lost.sent, False
         # The server may have closed the idle connection, so try a new one. This is safe, because
         # the call is a read or has an idempotency key.
         try:
@@ -196,17 +200,28 @@ class Transport:
         while (left := deadline - time.monotonic()) > 0:
             if link.is_readable(min(left, PROBE_INTERVAL)):
                 return
-            silences = 0 if self._gives_a_sign(link.node) else silences + 1
+            silences = 0 if self._probe(link.node) else silences + 1
             if silences == PROBES_MAX:
                 raise OSError("the node has given no sign of life for too long")
 
-    def _gives_a_sign(self, node: Node) -> bool:
-        probe = Call("GET", "/healthz", parse=Answer.json)
+    def _probe(self, node: Node) -> Optional[Answer]:
         try:
-            self._exchange(self._connect(node, PROBE_TIMEOUT), probe, PROBE_TIMEOUT)
-            return True
+            link = self._connect(node, PROBE_TIMEOUT)
+            return self._exchange(link, probe_of(self._route), PROBE_TIMEOUT)
         except (Lost, Unauthenticated):
-            return False
+            return None
+
+    def _note_leader(self, leader: Optional[str]) -> None:
+        """The search runs in the background, so that an unresponsive node delays no call."""
+        if leader is not None and not self._closed and self._route.note_leader(leader):
+            threading.Thread(target=self._find_leader, args=(leader,), daemon=True).start()
+
+    def _find_leader(self, leader: str) -> None:
+        for node in self._settings.nodes:
+            answer = self._probe(node)
+            if answer is not None and answer.header("quorate-node") == leader:
+                self._route.follow(node, leader)
+                return
 
 
 _TRANSPORTS: "weakref.WeakSet[Transport]" = weakref.WeakSet()

@@ -11,6 +11,7 @@ from ..keys import Options
 from ..messages import Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of
 from ..nodes import Nodes
 from ..types import Fence, Text, duration, seconds
+from .batcher import Batcher
 from .connected import Connected
 
 if TYPE_CHECKING:
@@ -37,6 +38,9 @@ class Queue(Connected):
                  **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self._messages = Messages(name, self._keys)
+        self._transport.follows_leader = True
+        self._sends = Batcher(self._transport, self._messages.merge_sends)
+        self._acks = Batcher(self._transport, self._messages.merge_acks)
 
     async def send(self, body: Text, *, fence: Optional[Fence] = None,
                    **options: Unpack[Sending]) -> int:
@@ -45,24 +49,34 @@ class Queue(Connected):
     async def send_many(self, messages: Iterable[Union[Text, Sent]], *,
                         fence: Optional[Fence] = None) -> List[int]:
         messages = batch_of(messages)
-        return await self._transport.ask(self._messages.send(messages, fence)) if messages else []
+        if not messages:
+            return []
+        call = self._messages.send(messages, fence)
+        if fence is not None:
+            return await self._transport.ask(call)
+        return await self._sends.ask(call, messages)
 
     async def receive(self, limit: int = 1, *, wait: float = 0, lease: Optional[float] = None,
-                      fence: Optional[Fence] = None) -> List[Message]:
+                      fence: Optional[Fence] = None, ack: Iterable[Message] = ()) -> List[Message]:
         timeout, end = self._settings.timeout, time.monotonic() + seconds(wait)
+        receipts = [message.receipt for message in ack]
         while True:
             left = max(end - time.monotonic(), 0)
-            call = self._messages.receive(limit, left, lease, fence)
+            call = self._messages.receive(limit, left, lease, fence, receipts)
             try:
-                return [Message(self, **fields)
-                        for fields in await self._transport.ask(call, left + timeout)]
+                rows, has_stale = await self._transport.ask(call, left + timeout)
+                if rows or not has_stale:
+                    return [Message(self, **fields) for fields in rows]
+                receipts = []  # a stale receipt has ended the wait early
             except (Unavailable, UnknownOutcome):  # lost messages return after their lease
                 if time.monotonic() > end + timeout:
                     raise
-            await asyncio.sleep(0.05)
+                await asyncio.sleep(0.05)
 
     async def ack(self, *receipts: str, fence: Optional[Fence] = None) -> List[str]:
-        return await self.settle("ack", *receipts, fence=fence)
+        if fence is not None:
+            return await self.settle("ack", *receipts, fence=fence)
+        return await self._acks.ask(self._messages.settle("ack", receipts, None), receipts)
 
     def peek(self, *, dead: bool = False) -> AsyncIterator[Peeked]:
         return self._pages(self._messages.peek(dead))

@@ -8,7 +8,7 @@ import time
 from typing import Any, AsyncIterator, List, Optional, TypeVar, cast
 
 from ..calls import (PROBE_INTERVAL, PROBE_TIMEOUT, PROBES_MAX, WATCH_SILENCE, Call, Retry,
-                     Lines, Lost, Settings, is_good)
+                     Lines, Lost, Settings, is_good, probe_of)
 from ..errors import Unauthenticated
 from ..http import Answer, Reader
 from ..nodes import Node, Route
@@ -102,10 +102,14 @@ class Transport:
         self._idle: List[Link] = []
         self._loop: Optional[asyncio.AbstractEventLoop] = None
         self._closed = False
+        self.follows_leader = False  # for a client whose writes all go to one group
+        self._search: Optional[asyncio.Task[None]] = None
 
     def close(self) -> None:
         """Closes the idle connections. Calls still work, but connections are no longer reused."""
         self._closed = True
+        if self._search is not None and not self._search.get_loop().is_closed():
+            self._search.cancel()
         while self._idle:
             self._idle.pop().close()
 
@@ -118,6 +122,8 @@ class Transport:
                 answer = await self._try(node, call, retry.begin_attempt())
                 self._route.learn(node, answer.header("quorate-cluster"))
                 if is_good(call, answer):
+                    if self.follows_leader and not call.reads:
+                        self._note_leader(answer.header("quorate-node"))
                     return call.parse(answer)
                 pause = retry.failed(node, answer)
             except Lost as lost:
@@ -156,7 +162,7 @@ class Transport:
             except Lost as lost:
                 if call.once or lost.silent:
                     raise
-                sent = lost.sent
+                sent, call.may_split = lost.sent, False
         # The server may have closed the idle connection, so try a new one. This is safe, because
         # the call is a read or has an idempotency key.
         try:
@@ -222,14 +228,25 @@ class Transport:
         while (left := deadline - time.monotonic()) > 0:
             if await link.is_readable(min(left, PROBE_INTERVAL)):
                 return
-            silences = 0 if await self._gives_a_sign(link.node) else silences + 1
+            silences = 0 if await self._probe(link.node) else silences + 1
             if silences == PROBES_MAX:
                 raise OSError("the node has given no sign of life for too long")
 
-    async def _gives_a_sign(self, node: Node) -> bool:
-        probe = Call("GET", "/healthz", parse=Answer.json)
+    async def _probe(self, node: Node) -> Optional[Answer]:
         try:
-            await self._exchange(await self._connect(node, PROBE_TIMEOUT), probe, PROBE_TIMEOUT)
-            return True
+            link = await self._connect(node, PROBE_TIMEOUT)
+            return await self._exchange(link, probe_of(self._route), PROBE_TIMEOUT)
         except (Lost, Unauthenticated):
-            return False
+            return None
+
+    def _note_leader(self, leader: Optional[str]) -> None:
+        """The search runs in the background, so that an unresponsive node delays no call."""
+        if leader is not None and not self._closed and self._route.note_leader(leader):
+            self._search = asyncio.create_task(self._find_leader(leader))
+
+    async def _find_leader(self, leader: str) -> None:
+        for node in self._settings.nodes:
+            answer = await self._probe(node)
+            if answer is not None and answer.header("quorate-node") == leader:
+                self._route.follow(node, leader)
+                return

@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/batching.h"
+
+#include <algorithm>
+#include <map>
+#include <utility>
+
+namespace quorate::wire {
+namespace {
+
+// A larger batch would save little. Its reply must also be short enough for the cluster to keep it
+// for retries.
+constexpr size_t kBatchWordsMax = 1'000;
+constexpr size_t kBatchBytesMax = 64 * 1024;
+
+struct RequestBatch {
+  std::vector<RequestRef> parts;
+  size_t words = 0;
+  size_t bytes = 0;
+
+  [[nodiscard]] bool accepts(const Request& request) const {
+    return !request.batch_head.empty() && request.batch_head == parts.front()->batch_head &&
+           words + request.batch_words <= kBatchWordsMax &&
+           bytes + request.batch_part.size() <= kBatchBytesMax;
+  }
+  void add(RequestRef request) {
+    words += request->batch_words;
+    bytes += request->batch_part.size();
+    parts.push_back(std::move(request));
+  }
+};
+
+// Returns true if the batch has had no effect, and one of its parts may be the cause.
+bool was_refused(const Request& merged, Code code) {
+  return !merged.doubtful && code != Code::kUnavailable && code != Code::kTimeout &&
+         code != Code::kUnknownOutcome;
+}
+
+void complete_parts(ClientCore& core, const Request& merged, const std::vector<RequestRef>& parts,
+                    ParsedReply reply) {
+  const bool is_refused = !reply.ok() && was_refused(merged, reply.status().code());
+  if (reply.ok() && reply->items.size() != parts.size()) {
+    reply = not_expected(*reply);
+  }
+  for (size_t at = 0; at < parts.size(); ++at) {
+    if (is_refused || (reply.ok() && reply->items[at].integer == 0)) {
+      parts[at]->batch_head.clear();
+      core.submit(parts[at]);
+    } else if (reply.ok()) {
+      parts[at]->done(std::move(reply->items[at]));
+    } else {
+      parts[at]->done(reply.status());
+    }
+  }
+}
+
+RequestRef request_of(ClientCore& core, RequestBatch batch) {
+  const RequestRef first = batch.parts.front();
+  if (batch.parts.size() == 1) {
+    return first;
+  }
+  const auto merged = std::make_shared<Request>();
+  merged->slot = first->slot;
+  merged->deadline = first->deadline;
+  merged->is_merged = true;
+  merged->words = batch.words;
+  set_command({first->batch_head.begin(), first->batch_head.end()}, nullptr, core.next_id(),
+              *merged);
+  for (const RequestRef& part : batch.parts) {
+    merged->bytes += part->batch_part;
+  }
+  merged->done = [&core, &self = *merged, parts = std::move(batch.parts)](ParsedReply reply) {
+    complete_parts(core, self, parts, std::move(reply));
+  };
+  return merged;
+}
+
+}  // namespace
+
+void allow_batching(std::vector<std::string> head, const Words& arguments, Request& request) {
+  if (request.bytes.size() > kBatchBytesMax) {
+    return;
+  }
+  request.batch_head = std::move(head);
+  request.batch_words = 1 + arguments.size();
+  append_words({std::to_string(arguments.size())}, request.batch_part);
+  append_words(arguments, request.batch_part);
+}
+
+std::vector<RequestRef> merge_requests(ClientCore& core, std::vector<RequestRef> requests) {
+  if (std::ranges::all_of(requests, [](const auto& each) { return each->batch_head.empty(); })) {
+    return requests;
+  }
+  std::vector<RequestBatch> batches;
+  std::map<int, size_t> newest;  // the index in `batches` of each hash slot's last batch
+  for (RequestRef& request : requests) {
+    const auto [last, is_first] = newest.try_emplace(request->slot);
+    if (is_first || !batches[last->second].accepts(*request)) {
+      last->second = batches.size();
+      batches.emplace_back();
+    }
+    batches[last->second].add(std::move(request));
+  }
+  requests.clear();
+  for (RequestBatch& batch : batches) {
+    requests.push_back(request_of(core, std::move(batch)));
+  }
+  return requests;
+}
+
+}  // namespace quorate::wire

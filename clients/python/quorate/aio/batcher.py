@@ -1,0 +1,43 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Group commit for the calls of asyncio tasks. The blocking version is ../batcher.py."""
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Generic, List, Optional, Sequence, Tuple, TypeVar
+
+from ..batch import Batch, Merge
+from ..calls import BatchRefused, Call
+from .transport import Transport
+
+T = TypeVar("T")
+
+
+class Batcher(Generic[T]):
+    """The calls of one iteration of the event loop form a batch. A separate task sends it, so that
+    cancelling one call does not affect the others."""
+
+    def __init__(self, transport: Transport, merge: Merge[T]) -> None:
+        self._transport, self._merge = transport, merge
+        self._newest: Optional[Tuple[Batch[T], asyncio.Task[List[Optional[T]]]]] = None
+
+    async def ask(self, call: Call[T], items: Sequence[Any]) -> T:
+        if self._newest is None or self._newest[1].done() or not self._newest[0].add(call, items):
+            batch = Batch(call, items)
+            self._newest = batch, asyncio.create_task(self._send(batch))
+        batch, sending = self._newest
+        position = len(batch.parts) - 1
+        try:
+            result = (await asyncio.shield(sending))[position]
+        except asyncio.CancelledError:
+            batch.cancelled += 1
+            if batch.cancelled == len(batch.parts):
+                batch.is_open = False
+                sending.cancel()
+            raise
+        return await self._transport.ask(call) if result is None else result
+
+    async def _send(self, batch: Batch[T]) -> List[Optional[T]]:
+        try:
+            return await self._transport.ask(batch.close(self._merge))
+        except BatchRefused:
+            return [None] * len(batch.parts)
