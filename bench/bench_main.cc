@@ -55,8 +55,10 @@ bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
   if (word == "--cluster-sizes") {
     return read_sizes(argc, argv, at, arguments.cluster_sizes);
   }
-  const std::pair<std::string_view, std::string*> texts[] = {
-      {"--json", &arguments.json}, {"--only", &arguments.only}, {"--dir", &arguments.directory}};
+  const std::pair<std::string_view, std::string*> texts[] = {{"--json", &arguments.json},
+                                                             {"--only", &arguments.only},
+                                                             {"--dir", &arguments.directory},
+                                                             {"--against", &arguments.against}};
   const auto text = std::find_if(std::begin(texts), std::end(texts),
                                  [word](const auto& each) { return each.first == word; });
   if (at + 1 == argc) {

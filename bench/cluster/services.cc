@@ -4,8 +4,8 @@
 // node, as they would behind a load balancer.
 //
 // Each service is first saturated to measure its maximum throughput. Its latency is then measured
-// at the rate that B has published, because the latency of a saturated closed loop only reflects
-// the number of clients.
+// at the rate that B has published, but at no more than half of that maximum, because the latency
+// of a saturated closed loop only reflects the number of clients.
 #include <algorithm>
 #include <cmath>
 #include <map>
@@ -80,11 +80,8 @@ class ServicesBench {
     if (nodes <= 3 && wants("stage")) {
       measure_stages();
     }
-    if (nodes <= 3 && wants("paced")) {
-      measure_services("paced", nodes == 1 ? kOfferedToOne : kOfferedToThree);
-    }
-    if (wants("saturated")) {
-      measure_services("saturated", {});
+    if (wants("saturated") || wants("paced")) {
+      measure_services(nodes == 1 ? kOfferedToOne : kOfferedToThree);
     }
     if (nodes == 3 && wants("hits")) {
       measure_hits();
@@ -101,36 +98,56 @@ class ServicesBench {
     Histogram latency;
     std::function<WorkloadEvidence()> prove;
     std::vector<NamedValue> details = {};
+
+    [[nodiscard]] double rate() const { return static_cast<double>(operations) / seconds; }
   };
 
   [[nodiscard]] bool wants(const char* name) const { return arguments_.wants(id_ + name); }
 
-  void measure_services(const std::string& name, const OfferedRates& rates) {
-    measure(name + "_locks", "100 clients, 50 locks, 60 % shared",
-            [&] { return locks(rates.locks); });
-    measure(name + "_cache", "200 clients, 10,000 keys, 80 % reads",
-            [&] { return cache(rates.cache); });
-    measure(name + "_queue", "50 producers, 100 consumers, 10 queues, 1 KB",
-            [&] { return queue(rates.queue); });
+  // A smoke test (--smallest) is too short to find the maximum rate.
+  [[nodiscard]] double paced_rate(double published, double maximum) const {
+    return arguments_.smallest ? published : std::min(published, maximum / 2);
   }
 
-  void measure(const std::string& name, const char* what,
-               const std::function<LoadMeasurement()>& load) {
+  void measure_services(const OfferedRates& rates) {
+    measure_service("locks", "100 clients, 50 locks, 60 % shared", rates.locks,
+                    &ServicesBench::locks);
+    measure_service("cache", "200 clients, 10,000 keys, 80 % reads", rates.cache,
+                    &ServicesBench::cache);
+    measure_service("queue", "50 producers, 100 consumers, 10 queues, 1 KB", rates.queue,
+                    &ServicesBench::queue);
+  }
+
+  void measure_service(const std::string& name, const char* what, double published,
+                       LoadMeasurement (ServicesBench::*load)(double)) {
+    const double maximum = measure("saturated_" + name, what, [&] { return (this->*load)(0); });
+    if (ports_.size() <= 3 && wants("paced")) {
+      measure("paced_" + name, what, [&] { return (this->*load)(paced_rate(published, maximum)); });
+    }
+  }
+
+  // Reports the load, and returns its rate.
+  double measure(const std::string& name, const char* what,
+                 const std::function<LoadMeasurement()>& load) {
     store_.wait_until_idle();
     const UsageMeter meter(store_);
     const double cpu = store_.cpu_seconds();
+    const std::vector<double> cpu_of_each = store_.cpu_seconds_of_each();
     LoadMeasurement loaded = load();
+    const double busiest_us = store_.busiest_cpu_seconds(cpu_of_each) * 1e6;
+    loaded.details.push_back(
+        {"busiest", busiest_us / static_cast<double>(loaded.operations), "us"});
     loaded.details.push_back({"per_cpu",
                               static_cast<double>(loaded.operations) / (store_.cpu_seconds() - cpu),
                               "/cpu-s"});
     std::ranges::copy(meter.read(), std::back_inserter(loaded.details));
     add(name, what, loaded);
+    return loaded.rate();
   }
 
   void add(const std::string& name, const char* what, const LoadMeasurement& loaded) {
-    std::vector<NamedValue> values = {
-        {"rate", static_cast<double>(loaded.operations) / loaded.seconds, "/s"},
-        {"mean", mean_millis(loaded.latency), "ms"}};
+    std::vector<NamedValue> values = {{"rate", loaded.rate(), "/s"},
+                                      {"mean", mean_millis(loaded.latency), "ms"}};
     std::ranges::copy(loaded.details, std::back_inserter(values));
     report_.add_values(id_ + name, what, values, loaded.prove());
   }
@@ -167,10 +184,15 @@ class ServicesBench {
   }
 
   // For a fixed-rate run, the queues are filled in advance, so that the dequeue latency does not
-  // include time spent waiting for a message.
+  // include time spent waiting for a message. At saturation, a consume carries the last ack.
   LoadMeasurement queue(double per_second) {
     QueueLoadOptions options = queue_options(per_second);
-    options.stock = per_second > 0 ? 500 : 0;
+    if (per_second > 0) {
+      options.stock = 500;
+    } else {
+      options.wire = [] { return combined_http_wire(1'024); };
+      options.store = &store_;
+    }
     const QueueLoadResult result = run_queue_load(options);
     LoadMeasurement loaded{result.settled, result.seconds, result.enqueue,
                            [result] { return result.proof(); }};
@@ -313,8 +335,7 @@ class ServicesBench {
       return;
     }
     std::erase(ports_, QuorateStore::http_of(victim));
-    add("failure_down_paced", "queues on the other two nodes", queue(kOfferedDuringFailure));
-    add("failure_down_saturated", "queues on the other two nodes", queue(0));
+    measure_queues("failure_down", "queues on the other two nodes", kOfferedDuringFailure);
     const Time::time_point begin = Time::now();
     store_.launch_node(victim);
     http_retry({QuorateStore::http_of(victim)}, http_request("GET", "/readyz"));
@@ -322,8 +343,13 @@ class ServicesBench {
                        {{"back", micros_since(begin) / 1e6, "s"}}, result.proof());
     store_.wait_until_stable();
     ports_ = store_.http_ports();
-    add("failure_after_paced", "queues after the restart", queue(kOfferedToThree.queue));
-    add("failure_after_saturated", "queues after the restart", queue(0));
+    measure_queues("failure_after", "queues after the restart", kOfferedToThree.queue);
+  }
+
+  void measure_queues(const std::string& name, const char* what, double published) {
+    const LoadMeasurement saturated = queue(0);
+    add(name + "_saturated", what, saturated);
+    add(name + "_paced", what, queue(paced_rate(published, saturated.rate())));
   }
 
   Report& report_;

@@ -274,6 +274,12 @@ std::vector<double> StoreUnderTest::cpu_seconds_of_each() const {
   return each;
 }
 
+double StoreUnderTest::busiest_cpu_seconds(const std::vector<double>& before) const {
+  std::vector<double> used = cpu_seconds_of_each();
+  std::ranges::transform(used, before, used.begin(), std::minus());
+  return std::ranges::max(used);
+}
+
 double StoreUnderTest::resident_mb() const {
   double largest = 0;
   for (const std::unique_ptr<ChildProcess>& program : programs_) {
@@ -317,6 +323,7 @@ QuorateStore::QuorateStore(const Arguments& arguments, const std::string& direct
                            std::vector<std::string> flags, LatencyProxy* relay)
     : StoreUnderTest(nodes),
       directory_(directory),
+      program_(arguments.server.empty() ? quorate_program() : arguments.server),
       is_smallest_(arguments.smallest),
       relay_(relay),
       flags_(std::move(flags)) {
@@ -356,7 +363,7 @@ void QuorateStore::launch_node(uint16_t port) {
     members += id_of(member) + "=" + advertised(member);
   }
   const std::string own = directory_ + "/" + id_of(port);
-  Words words = {quorate_program(),  "server",
+  Words words = {program_,           "server",
                  "--node",           id_of(port),
                  "--data",           own,
                  "--resp-listen",    address(port),

@@ -110,6 +110,8 @@ class StoreUnderTest {
   // Returns the CPU time that all processes have used together.
   [[nodiscard]] double cpu_seconds() const;
   [[nodiscard]] std::vector<double> cpu_seconds_of_each() const;
+  // Returns the most CPU time that one process has used since cpu_seconds_of_each() gave `before`.
+  [[nodiscard]] double busiest_cpu_seconds(const std::vector<double>& before) const;
   // Returns the resident memory of the largest process, in MiB.
   [[nodiscard]] double resident_mb() const;
   // Waits until the processes use less than a fifth of a core, which means that background work
@@ -175,6 +177,7 @@ class QuorateStore final : public StoreUnderTest {
   [[nodiscard]] std::vector<uint16_t> leaders_by_slot() const;
 
   const std::string directory_;
+  const std::string program_;
   const bool is_smallest_;
   LatencyProxy* const relay_;  // delays the traffic between the nodes; may be null
   std::vector<std::string> flags_;

@@ -14,7 +14,9 @@
 #include <set>
 #include <utility>
 
+#include "bench/common/http.h"
 #include "bench/common/link.h"
+#include "bench/common/peers.h"
 #include "bench/common/report.h"
 
 namespace quorate::bench {
@@ -93,6 +95,9 @@ class QueueLoad {
       }
     }
     require(has_fault() || result_.doubles == 0, "a message was delivered twice");
+    if (options_.store != nullptr) {
+      require_acknowledged(*options_.store, options_, result_.sent);
+    }
     for (const QueueClient& worker : workers_) {
       close(worker.descriptor);
     }
@@ -303,11 +308,11 @@ class QueueLoad {
       wire.consume(queue, {options_.batch, options_.lease_seconds}, request_);
     } else {
       wire.acknowledge(queue, worker.taken, request_);
-      if (!wire.answers_settle()) {
+      if (!wire.answers_settle() || wire.acks_with_consume()) {
         worker.asked.pop_back();
         confirm_settled(worker, Time::now());
       }
-      if (wire.pipelines() && !keeps_rate(worker)) {
+      if (wire.acks_with_consume() || (wire.pipelines() && !keeps_rate(worker))) {
         worker.asked.push_back(RequestKind::kTake);
         wire.consume(queue, {options_.batch, options_.lease_seconds}, request_);
       }
@@ -435,6 +440,18 @@ class QueueLoad {
 };
 
 }  // namespace
+
+void require_acknowledged(const QuorateStore& store, const QueueLoadOptions& options,
+                          uint64_t sent) {
+  wait_for("the acknowledgement of all messages", [&] {
+    uint64_t acknowledged = 0;
+    for (uint32_t queue = 0; queue < options.queues; ++queue) {
+      const std::string path = "/v1/queues/" + options.name + "-" + std::to_string(queue);
+      acknowledged += json_number(store.get(path), "acknowledged");
+    }
+    return acknowledged == sent;
+  });
+}
 
 QueueLoadResult run_queue_load(const QueueLoadOptions& options) {
   return std::make_unique<QueueLoad>(options)->run();

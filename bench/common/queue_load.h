@@ -14,6 +14,8 @@
 
 namespace quorate::bench {
 
+class QuorateStore;
+
 struct QueueLoadOptions {
   QueueProtocolFactory wire;   // creates the protocol encoder; called once for each client
   std::string name = "bench";  // prefix of the queue names
@@ -38,6 +40,9 @@ struct QueueLoadOptions {
   // Producers then continue at least until each queue has delivered a message that was sent after
   // the failure. Without `fault`, any error, lost connection or duplicate delivery fails the run.
   std::function<void()> fault = {};
+  // If set, this cluster must have counted every acknowledgement at the end. A protocol that
+  // acknowledges with its next consume needs this check, because its last requests get no response.
+  const QuorateStore* store = nullptr;
 };
 
 struct QueueLoadResult {
@@ -61,5 +66,8 @@ struct QueueLoadResult {
 };
 
 [[nodiscard]] QueueLoadResult run_queue_load(const QueueLoadOptions& options);
+// Fails the run unless the queues of the load count `sent` acknowledged messages.
+void require_acknowledged(const QuorateStore& store, const QueueLoadOptions& options,
+                          uint64_t sent);
 
 }  // namespace quorate::bench

@@ -8,6 +8,7 @@
 #include <array>
 #include <charconv>
 #include <cstdlib>
+#include <utility>
 
 #include "bench/common/http.h"
 #include "bench/common/link.h"
@@ -30,7 +31,7 @@ uint64_t number_at(std::string_view text) {
 
 class HttpQueueProtocol final : public QueueProtocol {
  public:
-  using QueueProtocol::QueueProtocol;
+  HttpQueueProtocol(size_t bytes, bool combines) : QueueProtocol(bytes), combines_(combines) {}
 
   void send(std::string_view queue, const MessageRange& batch, bool names,
             std::string& out) override {
@@ -44,16 +45,20 @@ class HttpQueueProtocol final : public QueueProtocol {
     post(std::string(queue) + "/consume",
          R"({"limit":)" + std::to_string(consume.limit) + R"(,"lease":")" +
              std::to_string(consume.lease_seconds) + R"(s","wait":")" +
-             std::string(kWaitSecondsWord) + R"(s"})",
+             std::string(kWaitSecondsWord) + R"(s")" + std::exchange(ack_field_, {}) + "}",
          out);
   }
   void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
                    std::string& out) override {
-    std::string body = R"({"receipts":[)";
+    std::string list;
     for (const ReceivedMessage& message : taken) {
-      body += (&message == taken.data() ? "\"" : ",\"") + message.receipt + "\"";
+      list += (&message == taken.data() ? "\"" : ",\"") + message.receipt + "\"";
     }
-    post(std::string(queue) + "/ack", body + "]}", out);
+    if (combines_) {
+      ack_field_ = R"(,"ack":[)" + list + "]";
+    } else {
+      post(std::string(queue) + "/ack", R"({"receipts":[)" + list + "]}", out);
+    }
   }
 
   [[nodiscard]] size_t whole(RequestKind, std::string_view heard) override {
@@ -75,11 +80,15 @@ class HttpQueueProtocol final : public QueueProtocol {
     return all;
   }
   [[nodiscard]] bool pipelines() const override { return false; }
+  [[nodiscard]] bool acks_with_consume() const override { return combines_; }
 
  private:
   static void post(const std::string& path, std::string_view body, std::string& out) {
     out += http_request("POST", "/v1/queues/" + path, body);
   }
+
+  const bool combines_;
+  std::string ack_field_;  // for the next consume
 };
 
 class RespQueueProtocol final : public QueueProtocol {
@@ -157,7 +166,10 @@ uint64_t QueueProtocol::number_in(std::string_view text) {
 }
 
 std::unique_ptr<QueueProtocol> http_wire(size_t bytes) {
-  return std::make_unique<HttpQueueProtocol>(bytes);
+  return std::make_unique<HttpQueueProtocol>(bytes, false);
+}
+std::unique_ptr<QueueProtocol> combined_http_wire(size_t bytes) {
+  return std::make_unique<HttpQueueProtocol>(bytes, true);
 }
 std::unique_ptr<QueueProtocol> resp_wire(size_t bytes) {
   return std::make_unique<RespQueueProtocol>(bytes);

@@ -70,6 +70,8 @@ class QueueProtocol {
   // Returns false if the server sends no response to an acknowledgement. The workload then counts a
   // message as acknowledged as soon as it sends the request.
   [[nodiscard]] virtual bool answers_settle() const { return true; }
+  // Returns true if acknowledge() sends nothing, and the next consume() carries the receipts.
+  [[nodiscard]] virtual bool acks_with_consume() const { return false; }
 
  protected:
   void add_body(uint64_t number, std::string& out) const;
@@ -82,6 +84,8 @@ class QueueProtocol {
 
 using QueueProtocolFactory = std::function<std::unique_ptr<QueueProtocol>()>;
 [[nodiscard]] std::unique_ptr<QueueProtocol> http_wire(size_t bytes);
+// Like http_wire(), but a consumer acknowledges with its next consume.
+[[nodiscard]] std::unique_ptr<QueueProtocol> combined_http_wire(size_t bytes);
 [[nodiscard]] std::unique_ptr<QueueProtocol> resp_wire(size_t bytes);
 // RabbitMQ: quorum queues, whose messages are confirmed when they are on the disks of a majority.
 [[nodiscard]] std::unique_ptr<QueueProtocol> amqp_wire(size_t bytes);

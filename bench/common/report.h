@@ -82,6 +82,8 @@ struct Arguments {
   std::string json;       // file to write; empty: none
   std::string only;       // comma-separated ID prefixes of the rows to run
   std::string directory;  // where data goes; empty: under the current directory
+  std::string server;     // the program to measure; empty: quorate_program()
+  std::string against;    // for `bench queue`: another program to measure in turn
   // The following options apply only to `bench redundancy` and `bench regions`.
   std::vector<uint32_t> cluster_sizes = {1, 3, 5};
   uint64_t operations = 1'000;

@@ -2,9 +2,11 @@
 // bench queue: measures sending, delivering and acknowledging messages over HTTP and RESP. All
 // servers and the load generator share the machine's cores.
 #include <algorithm>
+#include <atomic>
 #include <cmath>
 #include <cstdio>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -12,6 +14,7 @@
 #include "bench/common/http.h"
 #include "bench/common/peers.h"
 #include "bench/common/queue_load.h"
+#include "quorate/queue.h"
 
 namespace quorate::bench {
 namespace {
@@ -22,6 +25,65 @@ constexpr size_t kBodyBytes = 1'024;
 constexpr uint32_t kBatch = 32;
 constexpr uint32_t kMedianPart = 500'000;
 constexpr uint32_t kTailPart = 990'000;
+
+// The producers and consumers of a load as coroutines, which share one C++ client and use it as
+// docs/guide/cpp-client.md shows.
+class ClientQueueLoad {
+ public:
+  QueueLoadResult run(const QuorateStore& store, const QueueLoadOptions& options) {
+    const auto client =
+        Client::connect({.nodes = {"127.0.0.1:" + std::to_string(store.leader())}}).value();
+    const auto queue_of = [&](uint32_t number) {
+      return Queue(*client, options.name + "-" + std::to_string(number % options.queues));
+    };
+    for (uint32_t number = 0; number < options.consumers; ++number) {
+      (void)consume(queue_of(number)).start();
+    }
+    std::vector<Pending<bool>> producers;
+    for (uint32_t number = 0; number < options.producers; ++number) {
+      producers.push_back(produce(queue_of(number), options.seconds).start());
+    }
+    for (Pending<bool>& producer : producers) {
+      require(producer.wait().value(), "a message was not accepted");
+    }
+    require_acknowledged(store, options, sent_);
+    require(received_ == sent_, "a message was delivered twice or damaged");
+    QueueLoadResult result;
+    result.sent = result.settled = result.delivered = sent_;
+    result.seconds = seconds_between(begun_, Time::now());
+    return result;
+  }
+
+ private:
+  Task<> produce(Queue queue, double seconds) {
+    do {
+      const Result<uint64_t> id = co_await queue.send(body_);
+      if (!id.ok()) {
+        co_return false;
+      }
+      ++sent_;
+    } while (seconds_between(begun_, Time::now()) < seconds);
+    co_return true;
+  }
+  // Runs until the client is closed.
+  Task<> consume(Queue queue) {
+    Queue::Messages batch;
+    const ReceiveOptions next = {.limit = kBatch, .wait = Duration::seconds(1), .ack = &batch};
+    while (true) {
+      Result<Queue::Messages> taken = co_await queue.receive(next);
+      if (!taken.ok()) {
+        co_return false;
+      }
+      batch = std::move(*taken);
+      received_ += static_cast<uint64_t>(std::ranges::count(batch, body_, &QueueMessage::body));
+    }
+  }
+
+  const std::string body_ = std::string(kBodyBytes, 'x');
+  const Time::time_point begun_ = Time::now();
+  std::atomic<uint64_t> sent_ = 0;
+  std::atomic<uint64_t> received_ = 0;
+};
 
 class QueueBench {
  public:
@@ -36,6 +98,7 @@ class QueueBench {
     (void)store_->leader();  // waits until the cluster has started and balanced its leaders
     through_http();
     in_batches();
+    processor_time();
     at_a_rate();
     against_rabbitmq();
     against_nats();
@@ -105,6 +168,71 @@ class QueueBench {
                   millis_at(result.delivery, kMedianPart), millis_at(result.delivery, kTailPart),
                   server_cpu_us_);
     return text;
+  }
+
+  // Compares ways to use a queue with the plainest: three HTTP requests for a message, to any node.
+  // With --against, another program serves that baseline. The loads take turns, so that a change in
+  // the speed of the machine affects all of them.
+  void processor_time() {
+    if (!arguments_.wants("queue_cpu")) {
+      return;
+    }
+    std::optional<QuorateStore> other;
+    if (!arguments_.against.empty()) {
+      Arguments theirs = arguments_;
+      theirs.server = arguments_.against;
+      (void)other.emplace(theirs, directory_ + "/other", kQueueNodes).leader();
+    }
+    CostRow base = {Usage::kPlain, "base", "three HTTP requests to any node", HUGE_VAL};
+    CostRow rows[] = {{Usage::kCombined, "any", "consume carries the ack, any node", 0.65},
+                      {Usage::kAtLeader, "leader", "consume carries the ack, at the leader", 0.65},
+                      {Usage::kClient, "client", "one shared C++ client", 0.35}};
+    for (uint32_t run = 0; run < arguments_.runs; ++run) {
+      measure_cost(other ? *other : *store_, base);
+      for (CostRow& row : rows) {
+        measure_cost(*store_, row);
+      }
+    }
+    report_cost(base, base);
+    for (const CostRow& row : rows) {
+      report_cost(row, base);
+    }
+  }
+  enum class Usage : uint8_t { kPlain, kCombined, kAtLeader, kClient };
+  struct CostRow {
+    Usage usage;
+    std::string id;
+    std::string what;
+    double bar;
+    std::vector<double> micros = {};  // the CPU time of all nodes for a message, in each run
+    uint64_t sent = 0;
+    uint64_t delivered = 0;
+  };
+  void measure_cost(const QuorateStore& store, CostRow& row) {
+    QueueLoadOptions options = row.usage == Usage::kAtLeader ? resp_load() : http_load();
+    options.seconds = arguments_.sized(5.0, 1, 0.05);
+    options.store = &store;
+    if (row.usage == Usage::kAtLeader) {
+      std::ranges::transform(options.ports, options.ports.begin(), QuorateStore::http_of);
+    } else {
+      options.ports = store.http_ports();
+    }
+    if (row.usage != Usage::kPlain) {
+      options.wire = [] { return combined_http_wire(kBodyBytes); };
+    }
+    const double before = store.cpu_seconds();
+    const QueueLoadResult result = row.usage == Usage::kClient
+                                       ? ClientQueueLoad().run(store, options)
+                                       : run_queue_load(options);
+    row.micros.push_back((store.cpu_seconds() - before) * 1e6 / static_cast<double>(result.sent));
+    row.sent += result.sent;
+    row.delivered += result.delivered;
+  }
+  void report_cost(const CostRow& row, const CostRow& base) {
+    report_.add({"queue_cpu_" + row.id, "CPU time of all nodes for a message: " + row.what,
+                 median(row.micros) / median(base.micros), "x", row.bar, BetterDirection::kLower,
+                 std::to_string(std::lround(median(row.micros))) + " us"},
+                {"messages delivered", row.delivered, row.sent});
   }
 
   // Measures latencies at a fixed rate, in two runs. In the first, the queues have a backlog, which

@@ -21,7 +21,8 @@ namespace quorate::bench {
 namespace {
 
 constexpr uint32_t kClientsAtOnce = 50;
-constexpr const char* kHome = "default";  // the worker pool; its name determines the Raft group
+constexpr double kPacedPerSecond = 1'000;  // far below saturation at every cluster size
+constexpr const char* kHome = "default";   // the worker pool; its name determines the Raft group
 // The bench starts a new run (a named set of tasks) after this many tasks, to stay below the limit
 // of a million tasks per run.
 constexpr uint64_t kTasksOfRun = 250'000;
@@ -155,31 +156,61 @@ class RedundancyBench {
 
   // ---- operations of 50 clients -----------------------------------------------------------------
 
+  // Measures the maximum rate and the CPU time of the busiest node, and then the latency at
+  // kPacedPerSecond. The clients are spread over `ports`.
+  [[nodiscard]] std::vector<NamedValue> measure_operation(
+      const std::vector<uint16_t>& ports, const HttpLoadGenerator::Make& make) const {
+    const uint64_t operations = std::max<uint64_t>(arguments_.operations, kClientsAtOnce);
+    HttpLoadGenerator clients(kClientsAtOnce, make);
+    std::vector<double> rates;
+    const std::vector<double> cpu = store_->cpu_seconds_of_each();
+    for (uint32_t run = 0; run < arguments_.runs; ++run) {
+      rates.push_back(run_closed_loop(ports, kClientsAtOnce, {operations}, clients).per_second());
+    }
+    const double busiest_us = store_->busiest_cpu_seconds(cpu) * 1e6;
+    const LoadRunResult paced = run_closed_loop(
+        ports, kClientsAtOnce, {.operations = operations, .per_second = kPacedPerSecond}, clients);
+    return {{"rate", median(rates), "/s"},
+            {"busiest", busiest_us / static_cast<double>(operations * arguments_.runs), "us"},
+            {"paced", millis_at(paced.took, 500'000), "ms"}};
+  }
+
   void measure_operations() {
     uint64_t number = 0;
-    const ThroughputResult registered =
-        load(kClientsAtOnce, [&number](size_t) { return registration_of(++number, R"("cuda")"); });
-    report_.add_values(id_ + "_register", "50 clients register workers", registered.values(),
+    const std::vector<NamedValue> registered = measure_operation(
+        {leader()}, [&number](size_t) { return registration_of(++number, R"("cuda")"); });
+    report_.add_values(id_ + "_register", "50 clients register workers", registered,
                        find_workers(*store_));
-    const ThroughputResult updated = load(kClientsAtOnce, [&number](size_t) {
-      const std::string id = std::to_string(++number % kClientsAtOnce);
-      return http_request("POST", "/api/workers/status",
-                          R"({"worker_id":"w)" + id + R"(","status":"running"})");
-    });
-    report_.add_values(id_ + "_status", "50 clients send the status of workers", updated.values(),
-                       find_workers(*store_));
-    const ThroughputResult submitted = load(kClientsAtOnce, [this, &number](size_t) {
-      ++submitted_["tasks"];
+    measure_status_updates();
+    uint64_t& tasks = submitted_["tasks"];
+    const auto submit = [&tasks](size_t) {
+      return http_request("POST", "/api/tasks/submit",
+                          R"({"task_id":")" + std::to_string(tasks++) + R"(","type":"benchmark"})");
+    };
+    add("submit", "50 clients submit tasks", measure_operation({leader()}, submit));
+    const auto query = [&](size_t) {
       return http_request(
-          "POST", "/api/tasks/submit",
-          R"({"task_id":")" + std::to_string(++number) + R"(","type":"benchmark"})");
+          "GET", "/api/tasks/" + std::to_string(++number % tasks) + "?consistency=follower");
+    };
+    add("lookup", "50 clients at all nodes query one task each",
+        measure_operation(store_->http_ports(), query));
+  }
+
+  void measure_status_updates() {
+    uint64_t number = 0;
+    std::map<size_t, std::string> newest;  // the last status that each client has sent, as JSON
+    const std::vector<NamedValue> values = measure_operation({leader()}, [&](size_t client) {
+      newest[client] = R"("status":"step )" + std::to_string(++number) + "\"";
+      return http_request(
+          "POST", "/api/workers/status",
+          R"({"worker_id":"w)" + std::to_string(client) + "\"," + newest[client] + "}");
     });
-    add("submit", "50 clients submit tasks", submitted.values());
-    grow_to(1'000);
-    const ThroughputResult queried = load(kClientsAtOnce, [&number](size_t) {
-      return http_request("GET", list_path() + "&after=" + std::to_string(++number % 1'000));
-    });
-    add("query", "50 clients query one task each", queried.values());
+    const std::string workers = store_->get("/v1/workers");
+    const auto found = std::ranges::count_if(
+        newest, [&](const auto& each) { return workers.find(each.second) != std::string::npos; });
+    report_.add_values(
+        id_ + "_update", "50 clients update the status of workers", values,
+        {"workers with their last status", static_cast<uint64_t>(found), newest.size()});
   }
 
   void measure_usage() {
@@ -215,16 +246,8 @@ class RedundancyBench {
     }
   }
 
-  // Compares persistent connections with a client that opens one for each request.
   void measure_connections() {
     const std::string request = http_request("GET", list_path());
-    const uint16_t port = leader();
-    const Time::time_point begin = Time::now();
-    for (uint64_t left = arguments_.operations; left > 0; --left) {
-      http_ask(port, request);
-    }
-    add("0", "queries, each on a new connection",
-        {{"rate", static_cast<double>(arguments_.operations) * 1e6 / micros_since(begin), "/s"}});
     for (const uint32_t size : {10U, 50U, 100U}) {
       add(std::to_string(size), "queries on " + std::to_string(size) + " persistent connections",
           load(size, [&request](size_t) { return request; }).values());

@@ -33,6 +33,7 @@ inline constexpr Subcommand kBenchmarks[] = {
          "  --dir PATH  where the nodes keep their data (default: ./bench-data); use a\n"
          "              real disk\n"
          "\n"
+         "  for queue: --against PROGRAM compares processor time with another quorate\n"
          "  for redundancy: --cluster-sizes 1,3,5 --operations 1000 --runs 3\n"
          "\n"
          "The exit code is 1 if an unexpected error occurs or written data is missing.\n"
