@@ -177,6 +177,7 @@ class [[nodiscard]] Result {
   const T* operator->() const { return &value(); }
   T& operator*() & { return value(); }
   const T& operator*() const& { return value(); }
+  T&& operator*() && { return std::move(value()); }
   operator Status() const { return status_; }  // NOLINT: lets RETURN_IF_ERROR pass it on
 
  private:
