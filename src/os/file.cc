@@ -152,12 +152,13 @@ class BlockingIoEngine final : public IoEngine {
         ++counters_.syncs;
         ++counters_.syncs_in_loop;
         const Instant began = loop_.clock().now();
-        const int rc = ::fdatasync(file->descriptor);
+        int error = 0;
+        loop_.run_unlocked([&] { error = ::fdatasync(file->descriptor) == 0 ? 0 : errno; });
         counters_.syncs_took.record(loop_.clock().now() - began);
-        if (rc == 0) {
+        if (error == 0) {
           file->finish_sync(Status());
         } else {
-          file->finish_sync(failure_of("sync " + file->path, errno));
+          file->finish_sync(failure_of("sync " + file->path, error));
         }
       }
       const size_t failures = file->run_callbacks();

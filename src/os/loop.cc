@@ -6,6 +6,7 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 #include <boost/asio/buffer.hpp>
+#include <boost/asio/detail/epoll_reactor.hpp>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/posix/stream_descriptor.hpp>
 #include <boost/asio/signal_set.hpp>
@@ -56,13 +57,39 @@ int checked(int descriptor) {
   return descriptor;
 }
 
+// Unlocks a shared loop during epoll_wait(). Asio's public interface cannot do that, because
+// run_one() both waits and runs a handler. The reactor only waits, and queues the ready operations.
+class UnlockingReactor final : public asio::detail::epoll_reactor {
+ public:
+  UnlockingReactor(asio::io_context& owner, Loop& loop) : epoll_reactor(owner), loop_(loop) {}
+
+  void run(long timeout_micros, asio::detail::op_queue<asio::detail::operation>& ready) override {
+    loop_.run_unlocked([&] { epoll_reactor::run(timeout_micros, ready); });
+  }
+
+ private:
+  Loop& loop_;
+};
+
+// The reactor must be installed before the first descriptor is created, which would install Asio's.
+asio::io_context& with_reactor(asio::io_context& context, Loop& loop, bool is_shared) {
+  if (is_shared) {
+    asio::add_service<asio::detail::epoll_reactor>(context, new UnlockingReactor(context, loop));
+  }
+  return context;
+}
+
 }  // namespace
 
 struct Loop::Reactor {
+  explicit Reactor(Loop& loop)
+      : wake(with_reactor(context, loop, loop.options_.is_shared),
+             checked(::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC))) {}
+
   // The argument 1 is Asio's concurrency hint: only one thread runs this context. Other threads may
   // still post to it.
   asio::io_context context{1};
-  asio::posix::stream_descriptor wake{context, checked(::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC))};
+  asio::posix::stream_descriptor wake;
   asio::posix::stream_descriptor alarm{
       context, checked(::timerfd_create(kInstantClock, TFD_NONBLOCK | TFD_CLOEXEC))};
   uint64_t wake_count = 0;
@@ -70,12 +97,13 @@ struct Loop::Reactor {
 };
 
 Loop::Loop(Options options)
-    : options_(options), reactor_(std::make_unique<Reactor>()), spin_score_(kSpinScoreMax) {
+    : options_(options), reactor_(std::make_unique<Reactor>(*this)), spin_score_(kSpinScoreMax) {
+  lock_objects();
   listen_for_wake();
   listen_for_alarm();
 }
 
-Loop::~Loop() = default;
+Loop::~Loop() { unlock_objects(); }
 
 asio::io_context& Loop::context() { return reactor_->context; }
 
@@ -187,7 +215,7 @@ void Loop::yield_if_asked() {
 // the processor back sooner to a thread that wakes from sleep.
 bool Loop::yield() {
   const Instant begin = clock_.now();
-  ::sched_yield();
+  run_unlocked(::sched_yield);
   if (clock_.now() - begin < kShortYield) {
     return true;
   }

@@ -15,8 +15,8 @@
 // This order holds no matter in which order the work was queued. As a result, the disk works while
 // frames are sent, no frame waits for a blocking sync, and all writes of a turn share one sync.
 //
-// Thread rule: run(), turn() and every callback run on one thread. post() and stop() may be called
-// on any thread.
+// Thread rule: run(), turn() and every callback run on one thread. post(), stop() and
+// try_run_inline() may be called on any thread.
 #pragma once
 
 #include <array>
@@ -33,6 +33,7 @@
 #include "base/time.h"
 #include "env/timer.h"
 #include "os/clock.h"
+#include "os/loop_mutex.h"
 
 namespace boost::asio {
 class io_context;
@@ -193,7 +194,9 @@ class Loop final : public env::Timer {
     // tens of microseconds on a virtual machine. A polling loop yields its CPU to waiting threads.
     // Only one loop per process polls at a time. A loop polls less often if it keeps finding no
     // input.
-    Duration spin;
+    Duration spin = {};
+    // Enables try_run_inline(). The loop must then be created, run and destroyed on one thread.
+    bool is_shared = false;
   };
 
   struct Counters {
@@ -237,6 +240,32 @@ class Loop final : public env::Timer {
     return !deferred_[static_cast<size_t>(phase)].empty();
   }
 
+  // Runs `action` on the calling thread, with the same exclusive access to the loop's objects that
+  // a callback has. Does nothing if the loop is busy. `action` must be short, and must not use
+  // sockets or files. REQUIRES: Options::is_shared.
+  template <class Action>
+  void try_run_inline(Action action) {
+    ASSERT(options_.is_shared);
+    const std::unique_lock lock(objects_mutex_, std::try_to_lock);
+    if (!lock.owns_lock()) {
+      return;
+    }
+    const bool was_idle = idle();
+    const Instant next_timer = timers_.next();
+    action();
+    if (was_idle && (!idle() || timers_.next() < next_timer)) {
+      post([] {});  // a sleeping loop would not notice its new work
+    }
+  }
+  // Runs a system call, during which other threads can use try_run_inline(). REQUIRES: no code
+  // above the layer `os` is in the middle of a callback.
+  template <class SystemCall>
+  void run_unlocked(SystemCall call) {
+    unlock_objects();
+    call();
+    lock_objects();
+  }
+
   // Returns true if this iteration has used up its time for input, or if the loop has not started.
   // A long-running input handler checks this regularly. On true, the handler stops and posts its
   // remaining work to context().
@@ -253,6 +282,16 @@ class Loop final : public env::Timer {
  private:
   struct Reactor;
 
+  void lock_objects() {
+    if (options_.is_shared) {
+      objects_mutex_.lock_for_loop();
+    }
+  }
+  void unlock_objects() {
+    if (options_.is_shared) {
+      objects_mutex_.unlock_for_loop();
+    }
+  }
   void take_in(Instant begin);
   void fire_timers();
   void run_posts();
@@ -287,6 +326,7 @@ class Loop final : public env::Timer {
   bool gives_way_ = false;
   uint32_t yields_to_skip_ = 0;
   bool stop_ = false;
+  LoopMutex objects_mutex_;  // used only if Options::is_shared
 
   std::mutex mutex_;  // guards the members below, which other threads access
   std::vector<Callback> posts_;

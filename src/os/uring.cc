@@ -202,7 +202,9 @@ void UringEngine::note_direct_write(const std::shared_ptr<FileState>& file) {
 
 void UringEngine::sync_in_loop(const std::shared_ptr<FileState>& file) {
   ++counters_.syncs_in_loop;
-  complete(*file, sync_here(*file));
+  int result = 0;
+  loop_.run_unlocked([&] { result = sync_here(*file); });
+  complete(*file, result);
   finished_.push_back(file);
 }
 
