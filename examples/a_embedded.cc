@@ -1,15 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
 // Example: stores user sessions, a feature flag and a rate limiter in a Quorate node that is
-// embedded in this program. To build and run it:
-//   ./dev build && cmake --build build/release --target example-a_embedded
-//   build/release/clients/cpp/examples/example-a_embedded [DIRECTORY]
-#include "clients/cpp/examples/example.h"
+// embedded in this program. Install the library (docs/guide/embedding.md), and then run:
+//   c++ -std=c++20 a_embedded.cc $(pkg-config --cflags --libs quorate) && ./a.out [DIRECTORY]
+#include <quorate/database.h>
 
-using example::check;
-using example::must;
+#include <cstdlib>
+#include <iostream>
+#include <string>
+#include <utility>
+
 using quorate::Duration;
 
 namespace {
+
+void check(bool holds, const std::string& what) {
+  if (!holds) {
+    std::cerr << "failed: " << what << "\n";
+    std::exit(1);
+  }
+}
+
+template <class T>
+T must(quorate::Result<T> result, const std::string& what) {
+  check(result.ok(), what + ": " + result.status().to_string());
+  return std::move(*result);
+}
 
 constexpr Duration kSessionTtl = Duration::seconds(1'800);
 constexpr quorate::RateLimit kLimit = {.burst = 2, .tokens = 1, .period = Duration::seconds(3'600)};
@@ -35,7 +50,8 @@ int main(int count, char** arguments) {
   const std::string directory = count > 1 ? arguments[1] : "example-data";
   const auto database = must(quorate::Database::open({.directory = directory}), "open");
   check(database->wait_ready(Duration::seconds(60)).ok(), "the node becomes ready");
-  const std::string session = example::fresh("session");
+  const int64_t number = must(database->increment("sessions"), "number the session");
+  const std::string session = "session:" + std::to_string(number);
   const auto expect = [&](const char* expected) {
     const std::string response = checkout(*database, session);
     std::cout << response << "\n";

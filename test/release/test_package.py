@@ -47,6 +47,7 @@ def packages(tmp_path_factory):
     if given := os.environ.get("QUORATE_PACKAGES"):
         return pathlib.Path(given).resolve()
     made = tmp_path_factory.mktemp("packages")
+    run("cmake", "--build", pathlib.Path(BINARY).parent, "--target", "quorate-archive")
     run(ROOT / "tools/package", BINARY, made, env={**os.environ, "PYTHON": sys.executable})
     return made
 
@@ -54,7 +55,7 @@ def packages(tmp_path_factory):
 @pytest.mark.soak
 def test_the_checksum_file_covers_all_packages(packages):
     lines = run("sha256sum", "--check", "SHA256SUMS", cwd=packages).splitlines()
-    assert len(lines) == len(list(packages.iterdir())) - 1 == (8 if ENGINE.exists() else 7)
+    assert len(lines) == len(list(packages.iterdir())) - 1 == (9 if ENGINE.exists() else 8)
 
 
 @pytest.mark.soak
@@ -82,6 +83,15 @@ def test_the_package_of_the_stream_engine_brings_its_libraries(packages, tmp_pat
     assert done == '{"answer":42}\n'
     libraries = run("ldd", tmp_path / "usr/bin/quorate-stream")
     assert f"{tmp_path}/usr/lib/quorate/libduckdb.so" in libraries.replace("/bin/../", "/")
+
+
+@pytest.mark.soak
+def test_the_embedded_example_builds_against_the_cpp_library_alone(packages, tmp_path):
+    run("tar", "-xf", next(packages.glob("quorate-cpp-*.tar.gz")), "--strip-components=1",
+        "-C", tmp_path)
+    flags = run("pkg-config", "--cflags", "--libs", tmp_path / "lib/pkgconfig/quorate.pc").split()
+    run("c++", "-std=c++20", "share/doc/quorate-cpp/a_embedded.cc", *flags, cwd=tmp_path)
+    assert "new checkout for ada" in run(tmp_path / "a.out", cwd=tmp_path)
 
 
 def missing_hardening(program):
