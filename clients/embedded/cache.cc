@@ -69,8 +69,14 @@ Result<std::unique_ptr<Cache>> Database::cache(std::string region) {
 Result<Cache::Value> Cache::get(std::string_view key) {
   thread_local std::string scratch;
   std::string value;
-  // The fast path: a local cache hit is served on this thread, without involving the node's thread.
-  switch (cached::peek(state_->memory, state_->region, key, scratch, value)) {
+  cached::PeekResult peeked = cached::peek(state_->memory, state_->region, key, scratch, value);
+  if (peeked == cached::PeekResult::kNothing) {
+    state_->host->try_run_inline([&] {
+      cached::Caches& caches = state_->host->assembly().services().of<cached::Verbs>();
+      peeked = caches.peek_as_leader({state_->name, key}, value);
+    });
+  }
+  switch (peeked) {
     case cached::PeekResult::kFound: return Value(std::move(value));
     case cached::PeekResult::kAbsent: return Value();
     case cached::PeekResult::kNothing: break;

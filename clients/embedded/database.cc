@@ -114,12 +114,6 @@ Status Database::wait_ready(Duration timeout) {
   }
 }
 
-void Database::run_on_loop(UniqueFunction<void(kv::Api&)> action) {
-  state_->host->post([host = state_->host.get(), action = std::move(action)]() mutable {
-    action(host->assembly().kv());
-  });
-}
-
 void Database::run_with_locks(UniqueFunction<void(service::lock::Api&)> action) {
   state_->host->post([host = state_->host.get(), action = std::move(action)]() mutable {
     action(host->assembly().services().of<service::lock::State>());

@@ -5,9 +5,9 @@
 #include <gtest/gtest.h>
 
 #include <filesystem>
+#include <thread>
 
 #include "cli/client/http_client.h"
-#include "kv/api.h"
 
 namespace quorate {
 namespace {
@@ -65,18 +65,15 @@ TEST_F(Embedded, many_asynchronous_writes_can_be_started_from_the_event_loop_thr
   const std::unique_ptr<Database> database = open();
   std::promise<void> all;
   int left = 1'000;
-  database->run_on_loop([&](kv::Api& api) {
+  database->get_async("k", {}, [&](const Result<Entry>&) {
     for (int i = 0; i < 1'000; ++i) {
-      const std::string key = "k" + std::to_string(i);
-      kv::Put put;
-      put.key = key;
-      put.value = "v";
-      api.write(put, {}, [&](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
-        EXPECT_TRUE(written.ok());
-        if (--left == 0) {
-          all.set_value();
-        }
-      });
+      database->put_async("k" + std::to_string(i), "v", {},
+                          [&](const Result<WriteResult>& written) {
+                            EXPECT_TRUE(written.ok());
+                            if (--left == 0) {
+                              all.set_value();
+                            }
+                          });
     }
   });
   EXPECT_EQ(all.get_future().wait_for(std::chrono::seconds(60)), std::future_status::ready);
@@ -121,7 +118,7 @@ TEST_F(Embedded, an_invalid_setting_or_a_locked_directory_is_reported) {
                 .status()
                 .code(),
             Code::kInvalidArgument);
-  const std::unique_ptr<Database> database = open();
+  const auto database = std::move(*Database::open({.directory = directory_}));
   EXPECT_FALSE(Database::open({.directory = directory_}).ok());
 }
 

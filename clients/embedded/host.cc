@@ -146,6 +146,7 @@ void Host::run(bool http, std::promise<Status> opened) {
   os::ignore_broken_pipes();
   server::NodeRuntime::Options options;
   options.http = http;
+  options.shares_loop = true;
   options.shared_cache = &line_lock_;
   Result<std::unique_ptr<server::NodeRuntime>> made =
       server::NodeRuntime::open(config_, log_, options);

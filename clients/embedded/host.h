@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Host: runs an embedded node on its own thread. All Databases of that node share it.
 //
-// Other threads reach the node through post(). The objects that a posted function receives must be
-// used only on the node's thread.
+// Other threads reach the node through post() and try_run_inline(). The node's objects must be used
+// only inside the functions that are passed to these.
 #pragma once
 
 #include <functional>
@@ -64,9 +64,14 @@ class Host {
   void post(Action action) {
     assembly_->loop().post(std::move(action));
   }
+  // Runs a read on the calling thread, or does nothing if the node's thread is busy.
+  template <class Action>
+  void try_run_inline(Action action) {
+    assembly_->loop().try_run_inline(std::move(action));
+  }
 
   // Returns the node's components. Any thread may access the port numbers and the event loop.
-  // Everything else must be used only on the node's thread.
+  // Everything else must be used only through post() or try_run_inline().
   [[nodiscard]] server::NodeRuntime& assembly() { return *assembly_; }
   [[nodiscard]] LocalWatches& watches() { return *watches_; }
 
@@ -75,7 +80,7 @@ class Host {
   void run(bool http, std::promise<Status> opened);
 
   // Protects the node's cache, which application threads read directly on a cache hit. They hold
-  // the lock only for one lookup.
+  // the lock only for one lookup, so a hit does not wait even while the node's thread is busy.
   class HostCacheMutex final : public coherence::CacheMutex {
    public:
     void begin() override { mutex_.lock(); }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The methods of Database for keys and keyspaces. Each method posts a key-value API call to the
-// node's thread. The blocking methods then wait for the result.
+// node's thread. The blocking methods then wait for the result. Only get() first tries to read on
+// the calling thread.
 #include <string>
 
 #include "clients/cpp/command.h"
@@ -302,6 +303,28 @@ Result<WriteResult> Database::put(std::string key, std::string value, PutOptions
 }
 
 Result<Entry> Database::get(std::string key, GetOptions options) {
+  std::optional<Result<Entry>> entry;
+  const auto copy = [&entry](const Result<kv::GetResult>& found,
+                             const state::AnswerOrigin& origin) {
+    if (found.ok()) {
+      entry.emplace(entry_of(found->item, origin));
+    } else {
+      entry.emplace(found.status());
+    }
+  };
+  state_->host->try_run_inline([&] {
+    server::NodeRuntime& node = state_->host->assembly();
+    std::optional<kv::KeyspaceId> id = kv::KeyspaceId();
+    if (!state_->keyspace.empty()) {
+      id = node.keyspaces().resolve_here(state_->keyspace);
+    }
+    if (id.has_value()) {
+      node.kv().try_get_here({*id, key}, read_options(options), copy);
+    }
+  });
+  if (entry.has_value()) {
+    return std::move(*entry);
+  }
   return get_future(std::move(key), options).get();
 }
 

@@ -117,22 +117,16 @@ class Api {
       return;
     }
     const GroupId group = route(*checked);
-    const LocalReadView here = proposer_.read_here(group, ServiceId::kKv, options.mode);
-    const State* const state = typed<State>(here.machine);
-    if (state == nullptr || (!options.routing.none() && !is_current_here(group, options.routing))) {
-      return ask(group, *checked, options, std::forward<F>(done));
+    if (!try_serve_here(group, *checked, options, done)) {
+      ask(group, *checked, options, std::forward<F>(done));
     }
-    GetResult found{state->get(query.keyspace, query.key, here.now)};
-    if (!query.with_value) {
-      found.item.value = {};
-    }
-    if (query.with_value && found.item.is_collection()) {
-      return done(Result<GetResult>(Status(Reason::kWrongType)), here.origin);
-    }
-    if (found.item.found()) {
-      done(Result<GetResult>(found), here.origin);
-    } else {
-      done(Result<GetResult>(Status(Reason::kNoSuchKey)), here.origin);
+  }
+  // Like get(), but never waits or sends a message. It calls `done` before it returns, or not at
+  // all if the local replica cannot serve the read right now.
+  template <class F>
+  void try_get_here(const Get& query, const ReadOptions& options, F done) {
+    if (const auto checked = admit(query, options.caller, done)) {
+      try_serve_here(route(*checked), *checked, options, done);
     }
   }
 
@@ -268,6 +262,28 @@ class Api {
   }
   [[nodiscard]] GroupId route(Validated<RateLimit> verb) const {
     return group_of(verb->keyspace, verb->name);
+  }
+
+  // Returns true if the local replica has served the read.
+  template <class F>
+  bool try_serve_here(GroupId group, Validated<Get> query, const ReadOptions& options, F& done) {
+    const LocalReadView here = proposer_.read_here(group, ServiceId::kKv, options.mode);
+    const State* const state = typed<State>(here.machine);
+    if (state == nullptr || (!options.routing.none() && !is_current_here(group, options.routing))) {
+      return false;
+    }
+    GetResult found{state->get(query->keyspace, query->key, here.now)};
+    if (!query->with_value) {
+      found.item.value = {};
+    }
+    if (query->with_value && found.item.is_collection()) {
+      done(Result<GetResult>(Status(Reason::kWrongType)), here.origin);
+    } else if (found.item.found()) {
+      done(Result<GetResult>(found), here.origin);
+    } else {
+      done(Result<GetResult>(Status(Reason::kNoSuchKey)), here.origin);
+    }
+    return true;
   }
 
   // Writes such as Delete and Txn (see TranslatedRequest) have no command of their own in the log.

@@ -174,24 +174,32 @@ std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
   return std::move(*keyspace);
 }
 
-void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal) {
+std::optional<KeyspaceId> Keyspaces::resolve_here(const std::string& name) {
   const redis::DbIndex db = database_named(name);
   const std::string parent = parent_name(name);
   if (is_default(parent)) {
-    done({}, keyspace_of(KeyspaceId(), db));
+    return keyspace_of(KeyspaceId(), db);
+  }
+  const std::optional<Keyspace> here = find_here(parent);
+  if (!here.has_value() || here->settings.stage != KeyspaceSettings::LifecycleStage::kReady) {
+    return std::nullopt;
+  }
+  api_.define(here->id, here->partitions);
+  return keyspace_of(here->id, db);
+}
+
+void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal) {
+  if (const std::optional<KeyspaceId> known = resolve_here(name)) {
+    done({}, *known);
     return;
   }
+  const redis::DbIndex db = database_named(name);
   const auto finish = std::make_shared<Done<Keyspace>>(
       [db, done = std::move(done)](const Status& status, const Keyspace& keyspace) mutable {
         done(status, keyspace_of(keyspace.id, db));
       });
-  const std::optional<Keyspace> here = find_here(parent);
-  if (here.has_value() && here->settings.stage == KeyspaceSettings::LifecycleStage::kReady) {
-    enter(*here, finish);
-    return;
-  }
   find_catalogued(
-      parent,
+      parent_name(name),
       [this, finish, is_internal](const Status& status, Keyspace found) {
         // Internal work does not finish a change of the settings, which the node might refuse.
         if (is_internal && found.settings.stage == KeyspaceSettings::LifecycleStage::kSettling) {

@@ -102,6 +102,8 @@ class Keyspaces {
   // every request, so it tries the local copy of the catalogue before asking the meta group.
   // For `is_internal`, see state::Command::is_internal.
   void resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal = false);
+  // Like resolve(), but returns nothing if the local copy of the catalogue is not enough.
+  [[nodiscard]] std::optional<KeyspaceId> resolve_here(const std::string& name);
   // Reads the current state of the keyspace from the catalogue.
   void find(const std::string& name, Done<Keyspace> done);
   // Lists the keyspaces in the order of their names. The list includes the default keyspace, but

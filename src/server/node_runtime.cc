@@ -312,7 +312,7 @@ Status NodeRuntime::prepare_crash_guard(node::Options& options) {
 
 Status NodeRuntime::open_node() {
   const Instant begun = clock_.now();
-  loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin});
+  loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin, options_.shares_loop});
   os::Disk::Options disk;
   disk.engine =
       config_.disk_engine == "plain" ? os::Disk::EngineKind::kPlain : os::Disk::EngineKind::kUring;

@@ -6,7 +6,7 @@
 //
 // The parts are created from left to right, and destroyed in reverse order. open() blocks while the
 // data directory is recovered. Thread rule: everything runs on the thread that calls run(), except
-// loop().post() and loop().stop().
+// loop().post(), loop().stop() and loop().try_run_inline().
 #pragma once
 
 #include <cstdint>
@@ -72,6 +72,7 @@ class NodeRuntime {
     // True if the process runs only this node. The node may then return freed heap memory to the
     // system, and use all file descriptors.
     bool owns_process = false;
+    bool shares_loop = false;  // see os::Loop::Options::is_shared
     // The lock for the node's cache if other threads read that cache, and null otherwise.
     coherence::CacheMutex* shared_cache = nullptr;
   };

@@ -6,9 +6,9 @@
 //   (*cache)->put("user-7", "ada", {.ttl = Duration::seconds(600)});
 //   auto user = (*cache)->get("user-7");      // user->has_value()
 //
-// A cache hit is served on the calling thread, in less than a microsecond. Any other call goes to
-// the node's thread and blocks until it returns. You can call from any thread except the node's. A
-// Database must outlive its caches. docs/guide/cache.md explains regions.
+// get() normally runs on the calling thread if this node has cached the key, or leads it. Any other
+// call goes to the node's thread and blocks until it returns. You can call from any thread except
+// the node's. A Database must outlive its caches. docs/guide/cache.md explains regions.
 #pragma once
 
 #include <cstdint>

@@ -37,9 +37,6 @@
 
 namespace quorate {
 
-namespace kv {
-class Api;
-}
 namespace service::lock {
 class Api;
 }
@@ -106,7 +103,8 @@ class Database {
 
   // ---- one key ------------------------------------------------------------------------------
   Result<WriteResult> put(std::string key, std::string value, PutOptions options = {});
-  // Returns not_found if the key does not exist.
+  // Returns not_found if the key does not exist. The read runs on the calling thread if the local
+  // replica can serve it at once: normally at the key's leader, and with kEventual at any replica.
   [[nodiscard]] Result<Entry> get(std::string key, GetOptions options = {});
   // Returns true if the key existed.
   Result<bool> remove(std::string key, WriteOptions options = {});
@@ -173,10 +171,7 @@ class Database {
   void get_many_async(Keys keys, GetOptions options, Done<std::vector<std::optional<Entry>>> done);
   void txn_async(Txn txn, WriteOptions options, Done<TxnResult> done);
 
-  // For the highest throughput: runs `action` on the node's thread, where it can call the internal
-  // key-value API (kv/api.h) directly. This avoids a thread switch and a copy for each operation.
-  void run_on_loop(UniqueFunction<void(kv::Api&)> action);
-  // Like run_on_loop(), but for the lock API (service/lock/api.h). quorate/locks.h is built on it.
+  // For internal use by quorate/locks.h: runs `action` on the node's thread.
   void run_with_locks(UniqueFunction<void(service::lock::Api&)> action);
 
   // The port for HTTP; 0 if it is off.

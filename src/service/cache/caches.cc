@@ -127,6 +127,24 @@ uint64_t Caches::run(const Get& verb, const Region& region, const CallOptions& o
   return 0;
 }
 
+PeekResult Caches::peek_as_leader(const Get& verb, std::string& value) {
+  const Region* const region = regions_.find_here(verb.region);
+  if (region == nullptr || region->settings.is_at_home() || !admit(verb, {}).ok()) {
+    return PeekResult::kNothing;
+  }
+  PeekResult result = PeekResult::kNothing;
+  const auto copy = [&](const Result<kv::GetResult>& found, const AnswerOrigin&) {
+    if (found.ok() && entry_of({}, found->item).version != 0) {
+      value = found->item.value;
+      result = PeekResult::kFound;
+    } else if (found.ok() || found.status().code() == Code::kNotFound) {
+      result = PeekResult::kAbsent;
+    }
+  };
+  keys_.try_get_here({region->keyspace, verb.key}, reading(*region, {}), copy);
+  return result;
+}
+
 uint64_t Caches::run(const GetMany& verb, const Region& region, const CallOptions& options,
                      Done<GetMany> done) {
   keys_.get_many({region.keyspace, verb.keys}, reading(region, options),

@@ -167,6 +167,9 @@ class Caches final : public PolledApi {
   void find_region(std::string_view name, RegionCatalog::Found found) {
     regions_.find(name, std::move(found));
   }
+  // Reads a logged value from the local replica, if this node leads the key's group under a lease.
+  // A leader keeps no cache lines of such values, so peek() cannot find them. Never waits.
+  [[nodiscard]] PeekResult peek_as_leader(const Get& verb, std::string& value);
   // A key-value API whose reads go through this node's cache.
   [[nodiscard]] kv::Api& keys() { return keys_; }
 
