@@ -1,9 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Declares the entry point of each benchmark, and the measurements that are shared between source
-// files. A "row" is one measurement in a benchmark's report.
+// Declares the entry point of each benchmark.
 #pragma once
-
-#include <string>
 
 #include "bench/common/report.h"
 
@@ -16,8 +13,6 @@ namespace quorate::bench {
 [[nodiscard]] int run_core(const Arguments& arguments);
 
 [[nodiscard]] int run_kv(const Arguments& arguments);
-// Part of the kv bench: measures reads in a program that embeds a follower. See embedded.cc.
-void run_kv_reads(Report& report, const Arguments& arguments, const std::string& directory);
 [[nodiscard]] int run_embedded(const Arguments& arguments);
 [[nodiscard]] int run_lock(const Arguments& arguments);
 [[nodiscard]] int run_queue(const Arguments& arguments);

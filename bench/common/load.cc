@@ -40,11 +40,10 @@ std::vector<std::string> arguments_of(const HostOptions& options) {
           std::to_string(options.snapshot_mb),
           options.is_smallest ? "smallest" : "usual",
           std::to_string(options.prefer),
-          options.places ? "places" : "stays",
-          options.syncs ? "always" : "never"};
+          options.places ? "places" : "stays"};
 }
 
-constexpr int kNodeArguments = 14;
+constexpr int kNodeArguments = 13;
 
 // Keeps all leaders on one node, such as the node that generates the load. Every 200 ms, transfers
 // all leaderships of this node to the preferred node.
@@ -104,7 +103,6 @@ node::Options InProcessHost::node_options(const HostOptions& options) const {
   result.replication_factor = options.members == 0 || options.places ? 3 : options.members;
   result.raft.priority = options.priority;
   result.snapshot_log_bytes = static_cast<uint64_t>(options.snapshot_mb) * 1024 * 1024;
-  result.wal.sync = options.syncs ? wal::SyncPolicy::kAlways : wal::SyncPolicy::kNever;
   result.seed = options.id;
   if (options.is_smallest) {
     result.wal.segment_bytes = 1024 * 1024;
@@ -169,7 +167,6 @@ int node_main(int argc, char** argv) {
   options.is_smallest = std::string(argv[10]) == "smallest";
   options.prefer = static_cast<uint32_t>(std::atoi(argv[11]));
   options.places = std::string(argv[12]) == "places";
-  options.syncs = std::string(argv[13]) == "always";
   InProcessHost host(options);
   if (options.prefer != 0) {
     yield_leadership(host, NodeId(options.prefer));

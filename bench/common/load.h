@@ -45,7 +45,6 @@ struct HostOptions {
   // WAL segments, so that this disk traffic does not disturb the measurement.
   bool waits_for_spares = true;
   bool places = false;  // run automatic replica placement, as a real server does
-  bool syncs = true;    // false: like storage.sync = never
 };
 
 [[nodiscard]] std::string address_of(const HostOptions& options, uint32_t node);

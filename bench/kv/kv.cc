@@ -411,7 +411,6 @@ int run_kv(const Arguments& arguments) {
         // Start the servers first, so that they can elect and balance their leaders
         // during the measurements that do not need them.
         KvBench servers(report, arguments, directory);
-        run_kv_reads(report, arguments, directory);
         servers.run();
       });
 }

@@ -42,9 +42,9 @@ def bench(*words):
 
 # Each step gets a directory and the flag --quick, and returns its figures by name.
 STEPS = {
+    "A-reads": bench("embedded", "--only", "reads"),
     "A-synced": bench("embedded", "--only", "bare,synced"),
     "A-unsynced": bench("embedded", "--only", "unsynced"),
-    "A-follower": bench("kv", "--only", "kv_eventual_read"),
     "B-services": bench("services", "--only", "nodes1,nodes3"),
     "B-scaling": bench("services", "--only", "nodes5,nodes7,nodes9"),
     "C-locust": locust_run.measure,

@@ -7,10 +7,9 @@ from published import HIGHER, LOWER, TABLES
 from results import save_plot
 
 TITLES = {LOWER: "lower is better", HIGHER: "higher is better", None: "the loads differ"}
-PUBLISHED = {"a-rate": "published (apparently 1,000 times too high)"}
 # The panels of each image: the table, the numbers of its rows, and the label of the x axis.
 IMAGES = {
-    "a": [("a-latency", (0, 3, 6), "nodes"), ("a-rate", (0, 1, 2, 3), "nodes")],
+    "a": [("a-latency", (0, 3, 6), "nodes"), ("a-rate", (0, 1), "nodes")],
     "b": [("b-rate", (row,), "nodes") for row in range(3)],
     "c": [("c-percentiles", (0,), "percentile"), ("c-time", (0,), "seconds since the start")],
     "d": [("d-latency", (1, 3), "nodes"), ("d-rate", (1, 3), "nodes"),
@@ -38,8 +37,8 @@ def draw_curves(axes, figures, name, numbers, x_label):
         axes.plot(columns, ours, f"C{at}o-", label=f"measured: {row.label}")
         if row.published and not has_one_original:
             axes.plot(columns, theirs, f"C{at}x--", label=f"published: {row.label}")
-        elif at == 0:
-            axes.plot(columns, theirs, "kx--", label=PUBLISHED.get(name, "published"))
+        elif row.published and at == 0:
+            axes.plot(columns, theirs, "kx--", label="published")
     axes.set_xticks(columns)
     subject = f"{rows[0].what}: " if len(rows) == 1 else ""
     axes.set_title(subject + TITLES[rows[0].better], size="medium")

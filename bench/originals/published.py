@@ -60,48 +60,44 @@ ONE = {"": "Quorate (published)"}
 SYNC = "waits for the one disk that all nodes share"
 CORES = "all nodes and the load share the cores"
 BACKLOG = "the nodes and the load share the cores, and B's rate is near or above their capacity"
-HEADLINE = "the published figure appears to be 1,000 times too high"
 MODES = (("unsynced", CORES), ("synced", SYNC))
 
 A_LATENCIES = {"put": (190, 780, 1250, 1750), "delete": (180, 750, 1200), "touch": (200, 800, 1300)}
-A_RATES = 5_300_000, 1_300_000, 800_000, 570_000
+A_READS = (("get", "get, linearizable", 35), ("eventual", "get, eventual", 5),
+           ("cached", "get through the cache, never stale", 35),
+           ("bounded", "get, at most 100 ms stale", None),
+           ("future", "get_future, which always uses the node's thread", None))
+A_READERS = {"1_leader": "single node", "3_leader": "leader of 3", "3_follower": "follower of 3"}
 A = {
     "a-latency": Table("median latency, µs", nodes(1, 3, 5, 7), [
         *(Row(f"{verb}, {mode}", f"{mode}_{{}}_{verb}_p50", published, cause=cause)
           for mode, cause in MODES for verb, published in A_LATENCIES.items()),
-        Row("one sync of this disk, without Quorate", "bare_sync"),
-        Row("get, linearizable", "synced_{}_get_p50", (35, 35, 35, 35))]),
+        Row("one sync of this disk, without Quorate", "bare_sync")]),
+    "a-reads": Table("median latency, µs", A_READERS, [
+        *(Row(what + beside, f"reads_{{}}_{load}_{name}_p50", (published,) * 3,
+              cause="a follower asks the leader" if name == "get" else "")
+          for load, beside in (("idle", ""), ("writing", ", beside a writer"))
+          for name, what, published in A_READS),
+        *(Row(f"get, linearizable, beside a writer: {part}", f"reads_{{}}_writing_get_{part}")
+          for part in ("mean", "p99"))]),
     "a-rate": Table("keys written a second", nodes(1, 3, 5, 7), [
-        *(Row(f"{what}, {mode}", f"{mode}_{{}}_{load}_rate", A_RATES, HIGHER, HEADLINE)
+        *(Row(f"{what}, {mode}", f"{mode}_{{}}_{load}_rate", better=HIGHER)
           for load, what in (("bulk", "500 keys in a call"), ("single", "one key in a call"))
           for mode, _ in MODES),
         Row("500 keys in a call, synced, per processor second", "synced_{}_bulk_per_cpu"),
-        Row("one key in a call, synced, per processor second", "synced_{}_single_per_cpu"),
-        Row("one caller, unsynced: 1 / latency on both sides",
-            (lambda micros: 1e6 / micros, "unsynced_{}_put_p50"), (5263, 1282, 800, 571), HIGHER,
-            CORES)]),
-    "a-cost": Table("the cost of a put", nodes(1, 3, 5, 7), [
-        Row("a plain table in memory, µs", "bare_table", (50, 50, 50, 50), None),
-        Row("consensus adds, unsynced, µs", (operator.sub, "unsynced_{}_put_p50", "bare_table"),
-            (140, 730, 1200, 1700), cause=CORES),
-        Row("the same as a factor", (operator.truediv, "unsynced_{}_put_p50", "bare_table"),
-            (3.8, 15.6, 25, 35), cause="our plain table is far faster"),
-        Row("stage: replication, µs", (operator.sub, "unsynced_{}_put_p50", "unsynced_1_put_p50"),
-            (None, 600), cause=CORES),
-        Row("stage: syncing, µs", (operator.sub, "synced_{}_put_p50", "unsynced_{}_put_p50"))]),
+        Row("one key in a call, synced, per processor second", "synced_{}_single_per_cpu")]),
     "a-uses": Table("three nodes", named("{}", "unsynced", "synced"), [
         Row("update a session, µs", "{}_3_put_ttl_p50", (2000, 2000), cause=SYNC),
-        Row("update a flag, µs", "{}_3_put_p50", (2000, 2000), cause=SYNC),
-        Row("read a flag or a session, µs", "{}_3_get_p50", (35, 35)),
+        Row("put at a follower, µs", "{}_3_follower_put_p50"),
         Row("check a rate limit, µs", "{}_3_rate_limit_p50", (5000, 5000), cause=SYNC),
         Row("10,000 sessions: operations a second", "{}_3_sessions_rate", (200_000, 200_000),
             HIGHER, CORES),
         Row("the same per processor second", "{}_3_sessions_per_cpu"),
-        Row("10,000 sessions: p99.9, µs", "{}_3_sessions_p999", (5000, 5000), cause=CORES),
+        Row("p99.9 at 20,000 a second, a tenth of A's rate, µs", "{}_3_sessions_p999", (5000, 5000),
+            None),
         Row("speed-up by batches of 100",
-            (operator.truediv, "{}_3_batch100_rate", "{}_3_batch1_rate"), (20, 20), HIGHER)]),
+            (operator.truediv, "{}_3_batch100_rate", "{}_3_batch1_rate"), (20, 20), None)]),
     "a-failures": Table("three nodes", ONE, [
-        Row("eventual read at a follower, µs", "kv_eventual_read", (5,)),
         Row("the leader is killed: until the next write, s", "failover_3_killed_gap", (5.5,)),
         Row("the same, plus its restart and catch-up, s",
             (operator.add, "failover_3_killed_gap", "failover_3_killed_back"), (7,))]),

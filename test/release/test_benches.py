@@ -75,6 +75,14 @@ def test_a_benchmark_that_measures_nothing_fails_the_run(directory, response, co
     assert "\nset50_1" not in done.stdout and not pathlib.Path(directory, "kv.json").exists()
 
 
+def test_the_embedded_benchmark_includes_only_installed_headers_and_the_harness():
+    included = subprocess.check_output(
+        ["c++", "-std=c++20", "-MM", "-I.", "-Isrc", "-Iclients/include", "bench/kv/embedded.cc"],
+        cwd=BENCH.parent, text=True)
+    folders = {os.path.dirname(word) for word in included.split() if word.endswith(".h")}
+    assert folders == {"clients/include/quorate", "src/base", "bench/common"}
+
+
 def test_the_numbers_in_the_readme_match_the_recorded_results():
     assert results.TABLE.search(results.README.read_text())
     parts = json.loads(results.RESULTS.read_text())
