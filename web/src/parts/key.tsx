@@ -75,6 +75,7 @@ interface Change extends Coded {
   value?: string
   value_base64?: string
   key_type?: string
+  value_omitted?: boolean
   count?: number
   version?: number
   at: number
@@ -229,7 +230,7 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
             <li key={i}>
               <time>{clock(change.at, true)}</time>
               <span>{change.type === 'put' ? `version ${count(change.version)}` : <span class="warn">{change.type}</span>}</span>
-              <span class="mono cut">{change.key_type ? `${typeName(change.key_type)}, ${plural(change.count!, 'element')}` : change.value ?? (change.value_base64 ? '(binary)' : '')}</span>
+              <span class="mono cut">{change.key_type ? `${typeName(change.key_type)}, ${plural(change.count!, 'element')}` : change.value_omitted ? '(partly changed)' : change.value ?? (change.value_base64 ? '(binary)' : '')}</span>
             </li>
           ))}
         </ol>
