@@ -1,19 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs a local Apache Flink cluster, for comparison in the benches and for tests of its runner."""
+"""Runs a local Apache Flink cluster: for the benches, for tests, and for `./dev up --flink`.
+
+    flink.py install        downloads Flink
+    flink.py DIRECTORY      runs two task managers and a gateway, on Flink's usual ports
+"""
 import json
 import os
 import pathlib
 import shutil
+import signal
 import subprocess
 import sys
 import time
 import urllib.request
-import zipfile
 
 from cluster import free_port
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 FETCHED = pathlib.Path(os.environ.get("QUORATE_FLINK") or ROOT / "build/flink")
+PYTHON = FETCHED / "bin/python"
 VERSION = "2.3.0"
 # Libraries that the Python package lacks: the Kafka connector and the parts of the SQL client.
 JARS = ("flink-sql-connector-kafka:5.0.0-2.2", f"flink-sql-gateway:{VERSION}",
@@ -36,6 +41,9 @@ rest.port: {rest}
 execution.checkpointing.storage: filesystem
 execution.checkpointing.dir: file://{directory}/checkpoints
 execution.checkpointing.interval: 10 s
+io.tmp.dirs: {directory}/tmp
+python.executable: {python}
+python.client.executable: {python}
 """
 OPENED = ("lang", "lang.reflect", "net", "io", "nio", "text", "time", "util", "util.concurrent",
           "util.concurrent.atomic", "util.concurrent.locks")
@@ -45,33 +53,35 @@ class Missing(Exception):
     """Flink cannot run on this machine. The message says what is missing."""
 
 
+def install_step(*words):
+    done = subprocess.run(words, cwd=FETCHED, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise Missing(f"{words[0]} could not fetch it: {(done.stdout + done.stderr)[-300:]}")
+
+
 def fetch():
-    """Downloads Flink's Python package (330 MB) once. It has the libraries of a cluster."""
-    home = FETCHED / "pyflink"
+    """Installs PyFlink (about 1 GB) once, with the libraries of a cluster. Returns its folder."""
+    packages = FETCHED / "lib/python{}.{}/site-packages".format(*sys.version_info)
+    home = packages / "pyflink"
     lacking = [tool for tool in ("java", "mvn") if shutil.which(tool) is None]
     if lacking:
         raise Missing("not installed: " + ", ".join(lacking))
-    if (FETCHED / "made").exists():
-        return home
-    FETCHED.mkdir(parents=True, exist_ok=True)
-    steps = [[sys.executable, "-m", "pip", "download", "-q", "--no-deps", "--only-binary=:all:",
-              f"apache-flink-libraries=={VERSION}"]]
-    steps += [["mvn", "-q", "-B", "dependency:copy", f"-Dartifact=org.apache.flink:{jar}",
-               f"-DoutputDirectory={home}/lib"] for jar in JARS]
-    for step in steps:
-        done = subprocess.run(step, cwd=FETCHED, capture_output=True, text=True, check=False)
-        if done.returncode != 0:
-            raise Missing(f"{step[0]} could not fetch it: {(done.stdout + done.stderr)[-300:]}")
-        for package in FETCHED.glob("apache_flink_libraries*.whl"):
-            with zipfile.ZipFile(package) as archive:
-                archive.extractall(FETCHED)
-            package.unlink()
-    (FETCHED / "made").touch()
+    python_jar = f"flink-python-{VERSION}.jar"
+    if not (home / "lib" / python_jar).exists():
+        print(f"installing Apache Flink {VERSION} in {FETCHED}", file=sys.stderr)
+        FETCHED.mkdir(parents=True, exist_ok=True)
+        install_step(sys.executable, "-m", "venv", ".")
+        install_step(PYTHON, "-m", "pip", "install", f"apache-flink=={VERSION}")
+        for jar in JARS:
+            install_step("mvn", "-q", "-B", "dependency:copy", f"-Dartifact={CLASSES}:{jar}",
+                         f"-DoutputDirectory={home}/lib")
+        os.link(home / "opt" / python_jar, home / "lib" / python_jar)
+    (packages / "quorate.pth").write_text(f"{ROOT}/clients/python\n")
     return home
 
 
 class Flink:
-    """Each task manager has one slot. `options` are for all Java processes."""
+    """`settings` are lines that extend or override CONFIG. `options` are for all Java processes."""
 
     def __init__(self, directory, managers=1, settings="", options=()):
         self.home = fetch()
@@ -79,10 +89,14 @@ class Flink:
         self.managers = []
         self.directory = directory
         self.conf = directory / "conf"
-        self.conf.mkdir(parents=True)
-        self.rest = free_port()
-        (self.conf / "config.yaml").write_text(
-            CONFIG.format(rpc=free_port(), rest=self.rest, directory=directory) + settings)
+        self.conf.mkdir(parents=True, exist_ok=True)
+        shutil.rmtree(directory / "tmp", ignore_errors=True)
+        (directory / "tmp").mkdir()
+        text = CONFIG.format(rpc=free_port(), rest=free_port(), directory=directory, python=PYTHON)
+        config = dict(line.split(": ", 1) for line in (text + settings).splitlines() if line)
+        (self.conf / "config.yaml").write_text("".join(f"{k}: {v}\n" for k, v in config.items()))
+        self.rest = int(config["rest.port"])
+        self.slots = managers * int(config["taskmanager.numberOfTaskSlots"])
         self.log = open(directory / "log", "ab")
         self.processes = []
         self.opened = ["--add-exports=java.base/sun.net.util=ALL-UNNAMED",
@@ -95,9 +109,16 @@ class Flink:
 
     def start(self, command):
         process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], cwd=self.home,
-                                   env=self.environment(), stdout=self.log, stderr=self.log)
+                                   env=self.environment(), stdout=self.log, stderr=self.log,
+                                   start_new_session=True)
         self.processes.append(process)
         return process
+
+    def kill(self, process):
+        """Also kills the Python processes that it has started."""
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+        self.processes.remove(process)
 
     def environment(self):
         return {**os.environ, "FLINK_CONF_DIR": str(self.conf)}
@@ -118,7 +139,7 @@ class Flink:
                                          "--configDir", str(self.conf), *found[1])
         self.managers = [self.start(self.manager_command) for _ in range(self.count)]
         deadline = time.monotonic() + START_WITHIN
-        while self.free_slots() < self.count:
+        while self.free_slots() < self.slots:
             if time.monotonic() > deadline:
                 self.__exit__()
                 raise Missing(f"Flink had no slot within {START_WITHIN} s")
@@ -127,14 +148,12 @@ class Flink:
 
     def replace_manager(self):
         """Kills the oldest task manager, and starts another one."""
-        victim = self.managers.pop(0)
-        victim.kill()
-        victim.wait()
+        self.kill(self.managers.pop(0))
         self.managers.append(self.start(self.manager_command))
 
-    def gateway(self):
+    def gateway(self, port=None):
         """Starts the gateway to which jobs are submitted as SQL, and returns its address."""
-        port = free_port()
+        port = port or free_port()
         self.start(self.java(["-Xmx512m"], "table.gateway.SqlGateway",
                              "-Dsql-gateway.endpoint.rest.address=127.0.0.1",
                              f"-Dsql-gateway.endpoint.rest.port={port}"))
@@ -162,9 +181,8 @@ class Flink:
         return self.ask("/overview")["jobs-finished"]
 
     def __exit__(self, *_):
-        for process in self.processes:
-            process.kill()
-            process.wait()
+        for process in list(self.processes):
+            self.kill(process)
         self.log.close()
 
     def processor_time(self):
@@ -185,3 +203,23 @@ class Flink:
         if done.returncode != 0 or "[ERROR]" in done.stdout:
             raise RuntimeError("Flink refused the job: " + done.stdout[-500:])
         return self.processor_time() - begin
+
+
+def serve(directory):
+    with Flink(directory, 2, "taskmanager.numberOfTaskSlots: 2\nrest.port: 8081\n") as cluster:
+        print(f"Flink is ready: --runner flink={cluster.gateway(8083)}\n"
+              f"Its web interface is at http://127.0.0.1:{cluster.rest}", flush=True)
+        signal.pause()
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    try:
+        if sys.argv[1] == "install":
+            fetch()
+        else:
+            serve(pathlib.Path(sys.argv[1]).resolve())
+    except Missing as lack:
+        sys.exit(f"Flink cannot start: {lack}")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A fake of the REST API of Flink's SQL gateway, written from its documentation."""
+"""A fake of the REST APIs of Flink's SQL gateway and job manager, both on one port."""
 import http.server
 import json
 import re
@@ -7,12 +7,14 @@ import threading
 
 
 class Gateway:
-    """A job runs until end() or STOP JOB."""
+    """A job runs until end(), or until it is stopped or cancelled."""
 
     def __init__(self):
         self.statements = []
         self.settings = {}
         self.jobs = []  # id, name, state
+        self.latest = {}  # the last checkpoint and savepoint, by job id
+        self.error = ""
         self.results = {}
         self.refuses = None  # statements that contain this text fail
         self.loses = None  # the next statement with this text runs, but its response is dropped
@@ -41,7 +43,7 @@ class Gateway:
                 self.end_headers()
                 self.wfile.write(text)
 
-            do_GET = do_POST = do_DELETE = handle_any
+            do_GET = do_POST = do_DELETE = do_PATCH = handle_any
 
         self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
@@ -58,33 +60,49 @@ class Gateway:
         self.session += 1
         self.is_away = False
 
-    def end(self, state="FINISHED"):
-        self.jobs = [(job, name, state) for job, name, _ in self.jobs]
+    def end(self, state="FINISHED", only=None):
+        self.jobs = [(job, name, state if old == "RUNNING" and only in (None, job) else old)
+                     for job, name, old in self.jobs]
 
     def run(self, statement):
         if self.refuses and self.refuses in statement:
             return None
-        if statement == "SHOW JOBS":
-            rows = [{"kind": "INSERT", "fields": [*job, f"2026-01-01T00:00:{at:02}"]}
-                    for at, job in enumerate(self.jobs)]
-            return {"resultType": "PAYLOAD", "results": {"columns": [], "data": rows}}
         self.statements.append(statement)
-        if stopped := re.match("STOP JOB '(.*?)'", statement):
-            self.jobs = [(job, name, "CANCELED" if job == stopped[1] else state)
-                         for job, name, state in self.jobs]
-        elif statement.startswith(("INSERT", "EXECUTE")):
+        if statement.startswith(("INSERT", "EXECUTE")):
             job = f"{len(self.jobs) + 1:032x}"
             self.jobs.append((job, self.settings["pipeline.name"], "RUNNING"))
             return {"resultType": "PAYLOAD", "jobID": job, "results": {"columns": [], "data": []}}
         return {"resultType": "PAYLOAD", "results": {"columns": [], "data": [
             {"kind": "INSERT", "fields": ["OK"]}]}}
 
+    def answer_for_job(self, job, action):
+        if action == "?mode=cancel":
+            self.end("CANCELED", job)
+        elif action == "/stop" and (job, "RUNNING") in [one[::2] for one in self.jobs]:
+            self.latest[job] = {"savepoint": {"id": 99, "checkpoint_type": "SYNC_SAVEPOINT",
+                                              "external_path": f"savepoint-{int(job, 16)}"}}
+            self.end("FINISHED", job)
+        return {"/checkpoints": {"latest": self.latest.get(job)},
+                f"/savepoints/{job}": {"status": {"id": "COMPLETED"},
+                                       "operation": {"location": "savepoint"}},
+                "/exceptions?maxExceptions=1": {
+                    "exceptionHistory": {"entries": [{"stacktrace": self.error}]}}}.get(action, {})
+
     def answer(self, method, path, body):
         session = f"/v1/sessions/session-{self.session}"
         if self.is_away:
             return 503, {"errors": ["Away."]}
+        if path == "/config":
+            return 200, {"refresh-interval": 0}
+        if path == "/jobs/overview":
+            return 200, {"jobs": [dict(zip(("jid", "name", "state"), job)) for job in self.jobs]}
+        if match := re.fullmatch("/jobs/([0-9a-f]+)(.*)", path):
+            return 200, self.answer_for_job(*match.groups())
+        if (method, path) == ("GET", session):
+            return 200, {"properties": {"rest.port": str(self.server.server_address[1]),
+                                        "execution.checkpointing.dir": "file:///state"}}
         if (method, path) == ("POST", "/v1/sessions"):
-            self.settings = body["properties"]
+            self.settings = body["properties"] or self.settings
             return 200, {"sessionHandle": f"session-{self.session}"}
         if not path.startswith(session):
             return 500, {"errors": ["Internal server error.", "Session does not exist."]}

@@ -41,6 +41,8 @@ JAVA_OPTIONS = ["-XX:TieredStopAtLevel=1", "-Xverify:none"]
 # A busy task manager may miss many heartbeats. A killed one is noticed by its closed connection.
 SETTINGS = """
 table.generated-code.max-length: 150000
+taskmanager.numberOfTaskSlots: 2
+taskmanager.load-balance.mode: SLOTS
 heartbeat.interval: 2 s
 heartbeat.timeout: 600 s
 pekko.ask.timeout: 600 s
@@ -55,7 +57,7 @@ taskmanager.memory.jvm-metaspace.size: 384m
 class Site:
     """Kafka, Flink, and a cluster with a worker that submits jobs to Flink."""
 
-    def __init__(self, directory, stack):
+    def __init__(self, directory, stack, settings=""):
         self.directory = directory
         subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj",
                         "/CN=k", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", "broker.pem",
@@ -65,20 +67,28 @@ class Site:
         self.broker = stack.enter_context(
             kafka_broker.Broker(directory / "kafka", directory / "broker.pem"))
         self.flink = stack.enter_context(
-            flink.Flink(directory / "flink", 2, SETTINGS, JAVA_OPTIONS))
-        self.gateway = self.flink.gateway()
+            flink.Flink(directory / "flink", 2, SETTINGS + settings, JAVA_OPTIONS))
+        self.runner = f"flink={self.flink.gateway()}"
         self.cluster = stack.enter_context(Cluster(directory / "cluster", 1, settings=STEADY))
-        stack.enter_context(Workers(self.cluster.start(), directory)).start()
+        workers = stack.enter_context(Workers(self.cluster.start(), directory))
+        workers.start("--python", sys.executable)
+        self.node = f"127.0.0.1:{self.cluster.nodes[1].http}"
+        self.kafka = {"connector": "kafka", "brokers": self.broker.address}
         self.producer = self.broker.producer()
         self.topic = f"connector = 'kafka', brokers = '{self.broker.address}'"
 
-    def submit(self, name, script, *options):
-        """Returns the path of the job in Flink's API."""
-        submit(self.cluster, self.directory, name, script, "--runner", f"flink={self.gateway}",
+    def submit(self, name, script, *options, runner=None):
+        submit(self.cluster, self.directory, name, script, "--runner", runner or self.runner,
                "--parallel", "2", "--interval", "3s", *options)
-        self.wait(name, lambda: status(self.cluster, name).get("checkpoint"))
-        return next(f"/jobs/{job['jid']}" for job in self.flink.ask("/jobs/overview")["jobs"]
-                    if f"/{name}@" in job["name"])
+        return self.job_of(name)
+
+    def job_of(self, name, parallel=""):
+        """Waits until the job has started, and returns its path in Flink's API."""
+        def path():
+            url = status(self.cluster, name).get("url")
+            job = url and "/jobs/" + url.split("/")[-2]
+            return job and self.flink.ask(job)["name"].endswith(str(parallel)) and job
+        return self.wait(name, path)
 
     def wait(self, name, is_done):
         deadline = time.monotonic() + WITHIN
@@ -107,12 +117,12 @@ class Site:
 
     def cancel(self, name):
         assert quorate(self.cluster, "cancel", name).returncode == 0
-        wait_until(lambda: self.flink.free_slots() == 2, within=WITHIN)
+        wait_until(lambda: self.flink.free_slots() == self.flink.slots, within=WITHIN)
 
-    def send(self, topic, rows):
+    def send(self, topic, rows, partitions=2):
         for number, row in enumerate(rows):
             text = row if isinstance(row, str) else json.dumps(row)
-            self.producer.send(topic, text.encode(), partition=number % 2)
+            self.producer.send(topic, text.encode(), partition=number % partitions)
         self.producer.flush()
 
     def rows(self, topic):
@@ -128,14 +138,20 @@ class Site:
         return {key: row for key, row in [*rows.items(), *newest.items()] if row}
 
 
-@pytest.fixture(scope="module")
-def site(tmp_path_factory):
+@contextlib.contextmanager
+def open_site(directory, settings=""):
     try:
         flink.fetch()
     except flink.Missing as lack:
         pytest.skip(str(lack))
     with contextlib.ExitStack() as stack:
-        yield Site(tmp_path_factory.mktemp("flink"), stack)
+        yield Site(directory, stack, settings)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    with open_site(tmp_path_factory.mktemp("flink")) as opened:
+        yield opened
 
 
 class FlinkEvents(Events):
@@ -334,8 +350,11 @@ def test_change_events_replace_rows_by_their_key(site):
                                      ("c", None, 4), ("d", 4, None), ("c", None, 5)]:
         event = json.dumps({"op": operation, "before": before and {"id": before},
                             "after": after and {"id": after, "m": "M"}})
+        if operation == "u":
+            event = f'{{"schema": {{"fields": [{{"op": 1}}]}}, "payload": {event}}}'
+        event = event.replace('"before": null, ', "") if after == 5 else event
         site.producer.send("changes", event.replace('"M"', "1234567890123456.01").encode())
-    site.producer.send("changes", key=b'{"id": 4}')
+    site.producer.send("changes", key=b'{"schema": {}, "payload": {"id": 4}}')
     site.producer.send("changes", key=b'{"id": 5}').get()  # compaction has removed its delete event
     job = site.submit("changes", f"""
       CREATE TABLE changes (id BIGINT PRIMARY KEY, m DECIMAL(18, 2), unused INT)
@@ -391,7 +410,7 @@ def test_a_running_sum_resets_when_its_state_ttl_expires(site, seconds, total):
 @pytest.mark.soak
 def test_flink_formats_json_in_a_text_column_like_the_native_engine(site):
     chance = random.Random(1)
-    floats = [float(f"{10 ** chance.uniform(-3, 7):.12g}") for _ in range(2000)]
+    floats = [float(f"{10 ** chance.uniform(-3, 12):.12g}") for _ in range(2000)]
     values = ['{"b": 1.5, "a": [0, -0.0, true]}', "1.50", '""',
               '[{"a": null, "A": {"a": {}}}, {"a": 123456789012345678901234567890}]',
               r'{"a:\"": "é \n/😀:\\u"}', r'"\u00e9\u001f\u007f\/\ud83d\ude00\u003a\\"',
@@ -446,11 +465,12 @@ def test_a_change_event_without_a_value_fails_the_job(site, row, said):
     ({"m": 99.96}, "m::DECIMAL(3, 1)", "overflow of DECIMAL(3,1)"),
     ({"id": 1 << 62}, "id::HUGEINT * id * id", "overflow of DECIMAL(38, 0)"),
     ({"x": "NaN"}, "x > 0", "cannot compare NaN"),
-    ({"N": 1}, "n", "field is missing"),
+    ({"N": 1}, "n", "in another case"),
     ({"n": 1.5}, "n", "has the fraction .5"),
     ({"m": 1.005}, "m", "does not fit"),
     ({"m": "1.00000000000000000001"}, "m", "does not fit"),
-    ({"k": [0.0001]}, "k", "might format differently"),
+    ({"k": [1e-7]}, "k", "might format differently"),
+    ({"t": None}, "count(*) OVER (ORDER BY t)", "after the start of 1970"),
     ({"t": -5}, "count(*) OVER (ORDER BY t)", "after the start of 1970"),
     ({"t": 1.0005}, "count(*) OVER (ORDER BY t)", "has the fraction .000500")])
 def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said):
@@ -460,14 +480,15 @@ def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said
 @pytest.mark.soak
 @pytest.mark.parametrize("line, said", [('{"k": "a", "k": "b", "n": 1}', "has a duplicate key"),
                                         ('{"k": {"a": 1, "a": 2}, "n": 1}', "has a duplicate key"),
+                                        (r'{"\u006b": "a"}', "in another case"),
                                         ('{"k": [1e400], "n": 1}', "might format differently")])
 def test_json_that_flink_would_misread_fails_the_job(site, line, said):
     assert said in error_of(site, "format = 'json'", line, "k, n")
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("value", ["1.50", "1e3", "0.1234567890123456789012", "-0", "1e-400",
-                                   r'"\u00e9"', r'"\/"'])
+@pytest.mark.parametrize("value", ["1e3", "0.1234567890123456789012", "-0", "1e-400",
+                                   r'"\u001f"'])
 def test_a_job_fails_on_json_that_flink_would_format_differently(site, value):
     assert "format differently" in error_of(site, "format = 'json'", f'{{"k": [{value}]}}', "k")
 

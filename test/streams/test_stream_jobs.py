@@ -230,6 +230,7 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
             Workers(cluster.start(), tmp_path) as workers:
         def start_over():
             accept_tables(cluster)
+            quorate(cluster, "remove", "pages")
             submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         workers.start()
         start_over()
@@ -247,7 +248,7 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         start_over()
         wait_until(lambda: len(flink.jobs) == 2 and status(cluster, "pages").get("checkpoint"))
         assert quorate(cluster, "cancel", "pages").returncode == 0
-        wait_until(lambda: flink.jobs[-1][2] == "CANCELED")
+        wait_until(lambda: flink.jobs[-1][2] == "FINISHED")
 
         # Soon after the cancellation, the cluster's job is replaced or removed.
         for commands in (["cancel"], ["cancel", "remove"]):
@@ -257,7 +258,7 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
                 assert quorate(cluster, command, "pages").returncode == 0
         start_over()
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
-        wait_until(lambda: [job[2] for job in flink.jobs[2:]] == ["CANCELED"] * 2 + ["RUNNING"])
+        wait_until(lambda: [job[2] for job in flink.jobs[2:]] == ["FINISHED"] * 2 + ["RUNNING"])
 
         # This job is cancelled while no worker is running.
         for worker in workers.running:
@@ -276,6 +277,7 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         wait_until(lambda: flink.jobs[-1][2] == "CANCELED")
         assert [job[2] for job in flink.jobs[4:]] == ["CANCELED", "RUNNING", "CANCELED"]
         assert quorate(cluster, "cancel", "pages").returncode == 0
+        assert quorate(cluster, "remove", "pages").returncode == 0
 
         submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "median("),
                "--runner", f"flink={flink.url}", "--no-check")
@@ -286,6 +288,45 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         start_over()
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")
         assert "no such function" in status(cluster, "pages")["error"]
+        keep(cluster)
+
+
+def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        def restart(*words):
+            job = f"{len(flink.jobs) + 1:032x}"
+            assert quorate(cluster, *words).returncode == 0
+            wait_until(lambda: job in status(cluster, "pages").get("url", ""))
+            return [flink.settings[name]
+                    for name in ("execution.state-recovery.path", "parallelism.default")]
+
+        def failure():
+            wait_until(lambda: status(cluster, "pages")["state"] == "failed")
+            return status(cluster, "pages")["error"]
+        runner = ("--runner", f"flink={flink.url},state=rocksdb")
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK, *runner)
+        wait_until(lambda: f"in Flink: {flink.url}/#" in quorate(cluster, "status", "pages").stdout)
+        assert flink.settings["state.backend.type"] == "rocksdb"
+        flink.loses = "INSERT"
+        assert restart("rescale", "pages", "3") == ["savepoint-1", "3"]
+        assert quorate(cluster, "cancel", "pages").returncode == 0
+        wait_until(lambda: "/completed/" in status(cluster, "pages")["url"])
+        flink.jobs = [("0", "Flink has forgotten the job", "FINISHED")] * 2
+        assert restart("resume", "pages", "--parallel", "2") == ["savepoint-2", "2"]
+
+        flink.error = "Outer\n\tat a\nCaused by: no broker\n\tat b"
+        wait_until(lambda: status(cluster, "pages").get("error", "").endswith("Flink: no broker"))
+        flink.latest[flink.jobs[-1][0]] = {"completed": {"id": 7, "external_path": "chk-7"}}
+        flink.end("FAILED")
+        assert "no broker" in failure()
+        python = "CREATE FUNCTION f() RETURNS INT LANGUAGE python AS $$ $$;"
+        for script, said in [(FLINK.replace("sum(", "max("), "belongs to other queries"),
+                             (python + FLINK, "Python is not allowed")]:
+            submit(cluster, tmp_path, "new", script, "--name", "pages", "--from", "pages", *runner)
+            assert said in failure()
+        assert restart("submit", tmp_path / "pages.sql", "--from", "pages", *runner)[0] == "chk-7"
         keep(cluster)
 
 
@@ -340,11 +381,11 @@ def test_a_job_is_refused_if_any_part_cannot_be_translated_for_flink(tmp_path, d
         statements = "\n".join(flink.statements)
         assert flink.settings["parallelism.default"] == "8"
         assert "'scan.watermark.idle-timeout' = '9 s'" in statements
-        assert "SET 'table.exec.state.ttl' = '3615000 ms'" in statements
-        assert "attempts-before-reset-backoff' = '3'" in statements
-        assert "a field is missing" in statements and statements.count("'scan.startup.mode'") == 1
+        assert flink.settings["table.exec.state.ttl"] == "3615000 ms"
+        restarts = "restart-strategy.exponential-delay.attempts-before-reset-backoff"
+        assert flink.settings[restarts] == "3"
+        assert "in another case" in statements and statements.count("'scan.startup.mode'") == 1
         assert "TABLE(HOP(" in statements and "'quorate-default/pages/pages'" in statements
-        assert "cannot be rescaled" in quorate(cluster, "rescale", "pages", "2").stderr
         done = quorate(cluster, "submit", str(tmp_path / "pages.sql"), "--name", "other", "--from",
                        "pages")
         assert "into or out of Flink" in done.stderr

@@ -31,12 +31,14 @@ class SubmittedJob(Connected):
         self._path = "/v1/jobs/" + urllib.parse.quote(name, safe="")
 
     def submit(self, script: str, *, parallel: int = 1, interval: Optional[float] = None,
-               state_of: Optional[str] = None, savepoint: Optional[int] = None) -> None:
+               state_of: Optional[str] = None, savepoint: Optional[int] = None,
+               runner: Optional[str] = None) -> None:
         """Starts the job with an SQL script. Errors in the script appear in the status. `interval`
         is the number of seconds between checkpoints. The job starts from the newest checkpoint or
-        the given `savepoint` of the job `state_of`, if that is set."""
+        the given `savepoint` of the job `state_of`, if that is set. With runner="flink=URL", it
+        runs in Apache Flink."""
         body = {"script": script, "parallel": parallel, "from": state_of, "savepoint": savepoint,
-                "interval": None if interval is None else duration(interval)}
+                "interval": None if interval is None else duration(interval), "runner": runner}
         self._post("submit", {name: value for name, value in body.items() if value is not None})
 
     def status(self) -> Dict[str, Any]:

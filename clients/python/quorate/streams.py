@@ -278,6 +278,7 @@ class _Script:
 class SubmitOptions(Options, total=False):
     """The options of Job.submit(), besides those of the connection."""
     interval: Length  # the time between checkpoints
+    runner: str  # "flink=URL" runs the job in Apache Flink
     check: bool  # False submits the job without a check
     program: str  # the stream engine is looked for beside this program
 
@@ -334,12 +335,13 @@ class Job:
         JobFailed."""
         script = self.sql()
         interval, program = options.pop("interval", None), options.pop("program", "quorate")
+        runner = options.pop("runner", None)
         if options.pop("check", True):
-            self._check(script, program)
+            self._check(script, program, "check-flink" if runner else "check-scripts")
         connection: Options = options
         job = SubmittedJob(self.name, nodes, pool=pool, **connection)
         job.submit(script, parallel=parallel, state_of=state_of, savepoint=savepoint,
-                   interval=None if interval is None else _seconds(interval))
+                   interval=None if interval is None else _seconds(interval), runner=runner)
         return job
 
     def _script(self, results: Sequence[Tuple[_Node, str]]) -> str:
@@ -349,13 +351,13 @@ class Job:
             script.statements.append(f"{head}{query};")
         return "\n".join(script.statements) + "\n"
 
-    def _check(self, script: str, program: str) -> None:
+    def _check(self, script: str, program: str, command: str) -> None:
         found = shutil.which(program)
         beside = os.path.dirname(os.path.realpath(found)) if found else None
         engine = shutil.which("quorate-stream", path=beside) or shutil.which("quorate-stream")
         if engine is not None:
             text = script.encode()
-            done = subprocess.run([engine, "check-scripts", self.name, str(len(text))], input=text,
+            done = subprocess.run([engine, command, self.name, str(len(text))], input=text,
                                   capture_output=True, check=False)
             if done.returncode == 1:
                 raise JobFailed(done.stderr.decode(errors="replace").strip())

@@ -501,10 +501,11 @@ struct Engine::Body {
   void check_ordinary(const duckdb::LogicalOperator& plan) const;
   void execute(duckdb::unique_ptr<duckdb::SQLStatement> statement);
   Statement read(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
-  void read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
+  void read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
+                  bool is_view = false);
   void plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
                   const std::set<std::string>& live);
-  FlinkQuery plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
+  FlinkQuery plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed, bool is_view);
   std::optional<Time> watermark_delay(const ConnectorTable& table);
   void create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   void create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
@@ -542,6 +543,7 @@ struct Engine::Body {
   ExternalFunctions* outside = nullptr;
   bool only_checks = false;
   bool is_for_flink = false;
+  std::map<std::string, FlinkQuery> flink_views;  // the materialized views without a connector
   // True once validation has reached a statement that can only be checked on the machine that will
   // run the job, for example because it reads a file. Later statements are checked for syntax only
   // (see only_check()).
@@ -642,8 +644,8 @@ void Engine::Body::add_companion(const std::string& name, const std::string& def
   tables[name] = std::move(companion);
 }
 
-void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
-                              Statement& statement) {
+void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
+                              bool is_view) {
   if (!parsed->named_param_map.empty()) {
     throw duckdb::BinderException("a script must not contain parameters such as ? and $1");
   }
@@ -671,18 +673,20 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
     if (!statement.plan.obstacle.empty()) {
       refuse_for_flink("a query that waits for the end of its input: " + statement.plan.obstacle);
     }
-    statement.plan.flink = plan_for_flink(std::move(parsed));
+    statement.plan.flink = plan_for_flink(std::move(parsed), is_view);
   }
 }
 
-FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
+FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
+                                        bool is_view) {
   auto plan = this->plan(std::move(parsed), nullptr);
   if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
     plan = std::move(plan->children[0]);
   }
   connection.BeginTransaction();
   try {
-    FlinkQuery query = flink_query(connection, std::move(plan), tables);
+    FlinkQuery query = flink_query(connection, std::move(plan), tables, flink_views,
+                                   {is_view, inherited.event_time});
     connection.Commit();
     return query;
   } catch (...) {
@@ -1007,7 +1011,7 @@ std::vector<Statement> Engine::Body::create_view(duckdb::unique_ptr<duckdb::SQLS
   info.columns = columns_of(select->Copy());
   Statement table;
   Statement query;
-  read_query(std::move(select), query);
+  read_query(std::move(select), query, info.options.empty());
   create_stream(std::move(parsed), table);
   query.target = table.table.name;
   std::copy(table.table.columns.begin(), table.table.columns.end(), query.plan.columns.begin());
@@ -1036,6 +1040,7 @@ void Engine::Body::describe_view(ConnectorTable& view, const Plan& plan) {
     live_views.insert(view.name);
   }
   tables[view.name] = view;
+  flink_views[view.name] = plan.flink;
 }
 
 Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
@@ -1119,9 +1124,11 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
         body_->rewrite_temporal_joins(*query);
       }
       if (is_function) {
-        create_function(body_->connection, std::move(functions.front()), *body_->outside);
+        Statement& created = statements.emplace_back();
+        created.kind = Statement::Kind::kFunction;
+        created.function =
+            create_function(body_->connection, std::move(functions.front()), *body_->outside);
         functions.pop_front();
-        statements.emplace_back().kind = Statement::Kind::kFunction;
       } else if (is_view) {
         std::ranges::move(body_->create_view(std::move(statement)), std::back_inserter(statements));
       } else {

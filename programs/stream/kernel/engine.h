@@ -92,6 +92,7 @@ struct Statement {
   };
   Kind kind = Kind::kOther;
   ConnectorTable table;
+  PythonFunction function;
   std::string target;  // the table that an INSERT writes to
   std::string text;    // the statement as written in the script
   std::string place;   // its position, for runtime errors: job.sql:5:1

@@ -7,6 +7,9 @@
 #include <cmath>
 #include <map>
 
+#include "base/text.h"
+#include "programs/stream/kernel/function_statement.h"
+
 namespace quorate::stream::kernel {
 namespace {
 
@@ -167,6 +170,9 @@ std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkC
 }
 
 std::string flink_operand(const duckdb::Expression& operand, const FlinkColumnNamer& names) {
+  if (operand.GetReturnType().IsNested()) {
+    refuse_for_flink("a comparison of structs or lists");
+  }
   const std::string value = flink_value(operand, names);
   if (letter_of(operand.GetReturnType()) == 'd') {
     return flink_comparable(value);
@@ -253,6 +259,35 @@ std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkC
                                     : ""));
 }
 
+// Translates a call that builds or reads a struct or a list. Returns "" for other calls.
+std::string flink_nested_call(const duckdb::BoundFunctionExpression& call,
+                              const FlinkColumnNamer& names) {
+  const std::string name = call.Function().GetName().GetIdentifierName();
+  const auto& children = call.GetChildren();
+  if (name == "struct_pack" || name == "list_value") {
+    std::string elements = "''";
+    for (const auto& child : children) {
+      elements += " || " + flink_packed(flink_value(*child, names), child->GetReturnType());
+    }
+    return cast_in_flink(elements, call.GetReturnType());
+  }
+  if (name != "struct_extract" ||
+      children[1]->GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT) {
+    return "";
+  }
+  const std::string wanted =
+      lower_case(children[1]->Cast<duckdb::BoundConstantExpression>().GetValue().ToString());
+  const auto& fields = duckdb::StructType::GetChildTypes(children[0]->GetReturnType());
+  for (size_t i = 0; i < fields.size(); ++i) {
+    if (is_word(fields[i].first.GetIdentifierName(), wanted)) {
+      return flink_unpacked(
+          "SPLIT_INDEX(" + flink_value(*children[0], names) + ", ',', " + std::to_string(i) + ")",
+          call.GetReturnType());
+    }
+  }
+  return "";
+}
+
 std::string flink_function(const duckdb::BoundFunctionExpression& call,
                            const FlinkColumnNamer& names) {
   using Between = duckdb::BoundBetweenExpression;
@@ -263,6 +298,12 @@ std::string flink_function(const duckdb::BoundFunctionExpression& call,
   if (Comparison::IsComparison(call)) {
     return flink_comparison(call.GetExpressionType(), Comparison::Left(call),
                             Comparison::Right(call), names);
+  }
+  if (runs_outside(call)) {
+    refuse_for_flink("get_key(), or a Python function in the condition of a join");
+  }
+  if (std::string nested = flink_nested_call(call, names); !nested.empty()) {
+    return nested;
   }
   if (call.GetExpressionType() != duckdb::ExpressionType::COMPARE_BETWEEN) {
     return flink_call(call, names);
@@ -336,6 +377,9 @@ std::string flink_value(const duckdb::Expression& expression, const FlinkColumnN
 }
 
 std::string flink_constant(const duckdb::Value& value) {
+  if (value.type().IsNested() && !value.IsNull()) {
+    refuse_for_flink("a constant of the type " + value.type().ToString());
+  }
   const char letter = letter_of(value.type());
   if (value.IsNull() || letter == 'i' || letter == '?') {
     return cast_in_flink(value.ToString(), value.type());
@@ -350,6 +394,26 @@ std::string flink_constant(const duckdb::Value& value) {
   return cast_in_flink(flink_string(text), value.type());
 }
 
+std::string flink_packed(const std::string& value, const duckdb::LogicalType& type) {
+  std::string text = "CAST(" + value + " AS STRING)";
+  if (type.IsNested() || letter_of(type) == 's') {
+    text = "REPLACE(REPLACE(REPLACE(" + value + ", '%', '%25'), ',', '%2C'), '=', '%3D')";
+  }
+  return "COALESCE('=' || " + text + " || ',', ',')";
+}
+
+std::string flink_elements(const std::string& list) {
+  return "REGEXP_EXTRACT_ALL(" + list + ", '([^,]*+),', 1)";
+}
+
+std::string flink_unpacked(const std::string& element, const duckdb::LogicalType& type) {
+  std::string text = "SPLIT_INDEX(" + element + ", '=', 1)";
+  if (type.IsNested() || letter_of(type) == 's') {
+    text = "REPLACE(REPLACE(REPLACE(" + text + ", '%3D', '='), '%2C', ','), '%25', '%')";
+  }
+  return cast_in_flink(text, type);
+}
+
 std::string flink_comparable(const std::string& number) {
   return "CAST(REGEXP_REPLACE(REPLACE(CAST(" + number +
          " AS STRING), 'NaN', 'Flink cannot compare NaN'), '^-0[.]0$', '0') AS DOUBLE)";
@@ -362,7 +426,17 @@ std::string flink_below(double limit, const std::string& estimate, const std::st
 }
 
 std::string flink_type_of(const duckdb::LogicalType& type) {
-  const std::string name = flink_type(type.ToString());
+  if (type.id() == duckdb::LogicalTypeId::LIST) {
+    (void)flink_type_of(duckdb::ListType::GetChildType(type));
+    return kFlinkPacked;
+  }
+  if (type.id() == duckdb::LogicalTypeId::STRUCT) {
+    for (const auto& field : duckdb::StructType::GetChildTypes(type)) {
+      (void)flink_type_of(field.second);
+    }
+    return kFlinkPacked;
+  }
+  const std::string name = flink_type(type.IsJSONType() ? "VARCHAR" : type.ToString());
   if (name.empty()) {
     refuse_for_flink("the type " + type.ToString());
   }

@@ -4,6 +4,12 @@
 // DuckDB's binder has already chosen the overload of each function and made all casts explicit. A
 // call is translated only if that overload is on a list of those known to give the same result in
 // Flink. Every computed value is cast to DuckDB's type, so Flink's type inference never matters.
+//
+// A struct or a list is "packed" into a string, which is also the form in which Python gets it
+// (python/quorate_function.py). The string is a sequence of elements:
+//
+//   element:  [sort key] ["=" text] ","       without "=", the element is NULL
+//   text:     the value cast to a string, with "%", "," and "=" percent-encoded
 #pragma once
 
 #include <functional>
@@ -17,6 +23,15 @@ namespace quorate::stream::kernel {
 // Throws the error that says that `feature` cannot be translated. The other functions in this file
 // may throw the same error.
 [[noreturn]] void refuse_for_flink(const std::string& feature);
+
+// The type of a packed value. Flink reads it as STRING, and the spelling lets us tell them apart.
+inline constexpr const char* kFlinkPacked = "VARCHAR(2147483647)";
+// These return SQL that converts a value to an element, a packed list to an ARRAY of its elements,
+// and an element to a value.
+[[nodiscard]] std::string flink_packed(const std::string& value, const duckdb::LogicalType& type);
+[[nodiscard]] std::string flink_elements(const std::string& list);
+[[nodiscard]] std::string flink_unpacked(const std::string& element,
+                                         const duckdb::LogicalType& type);
 
 // Returns the name that a column of the plan has in Flink.
 using FlinkColumnNamer = std::function<std::string(const duckdb::ColumnBinding&)>;

@@ -7,6 +7,7 @@
 #include <cmath>
 
 #include "programs/stream/kernel/flink_expression.h"
+#include "programs/stream/kernel/flink_python.h"
 #include "programs/stream/kernel/flink_relation.h"
 #include "programs/stream/kernel/planner.h"
 #include "programs/stream/kernel/program_body.h"
@@ -32,20 +33,6 @@ constexpr int64_t kFlinkAllRows = INT32_MAX;
 // more than 38 - kFlinkRowDigits digits, which leaves room to add up 10^kFlinkRowDigits values.
 constexpr int kFlinkRowDigits = 12;
 
-size_t index_in(const FlinkFields& fields, const duckdb::ColumnBinding& column) {
-  const auto found = std::ranges::find(fields, column, &FlinkField::binding);
-  if (found == fields.end()) {
-    refuse_for_flink("this correlated subquery");
-  }
-  return static_cast<size_t>(found - fields.begin());
-}
-
-std::string value_in(const FlinkFields& fields, const duckdb::Expression& expression) {
-  return flink_value(expression, [&fields](const duckdb::ColumnBinding& column) {
-    return fields[index_in(fields, column)].name;
-  });
-}
-
 // Returns the index of the field of `rows` that holds the expression's value. Adds such a field if
 // there is none.
 size_t compute_in(FlinkRelation& rows, const duckdb::Expression& expression) {
@@ -59,6 +46,11 @@ size_t compute_in(FlinkRelation& rows, const duckdb::Expression& expression) {
         }
       });
   (void)rows.add(value_in(rows.fields, expression), flink_type_of(expression.GetReturnType()));
+  if (const auto* const pack = call_of(expression, "struct_pack")) {
+    for (const auto& member : pack->GetChildren()) {
+      rows.fields.back().members.push_back(value_in(rows.fields, *member));
+    }
+  }
   return rows.fields.size() - 1;
 }
 
@@ -70,6 +62,9 @@ FlinkField field_in(FlinkRelation& rows, const duckdb::Expression& expression) {
 // Flink treats -0 and 0 as different keys, and cannot order NaN. So if the field at `index` is a
 // DOUBLE, this normalizes it with flink_comparable(). Returns `index`.
 size_t make_comparable(FlinkRelation& rows, size_t index) {
+  if (rows.fields[index].type == kFlinkPacked) {
+    refuse_for_flink("a struct or a list in a key or an order");
+  }
   if (rows.fields[index].type == "DOUBLE" && !rows.fields[index].is_comparable) {
     rows.flush();
     const std::string name = rows.add(flink_comparable(rows.fields[index].name), "DOUBLE").name;
@@ -98,6 +93,24 @@ FlinkFields keys_in(FlinkRelation& rows, const FlinkExpressions& expressions) {
   std::vector<size_t> indexes;
   for (const auto& expression : expressions) {
     indexes.push_back(make_comparable(rows, compute_in(rows, *expression)));
+  }
+  return fields_at(rows, indexes);
+}
+
+// A session by several columns has a struct of them as its key.
+FlinkFields session_keys_in(FlinkRelation& rows, const duckdb::Expression& expression) {
+  const size_t key = compute_in(rows, expression);
+  const std::vector<std::string> members = rows.fields[key].members;
+  std::vector<size_t> indexes;
+  for (const std::string& member : members) {
+    const auto field = std::ranges::find(rows.fields, member, &FlinkField::name);
+    if (field == rows.fields.end()) {
+      refuse_for_flink("a session whose key has a member that the query does not group by");
+    }
+    indexes.push_back(make_comparable(rows, static_cast<size_t>(field - rows.fields.begin())));
+  }
+  if (members.empty()) {
+    indexes.push_back(make_comparable(rows, key));
   }
   return fields_at(rows, indexes);
 }
@@ -165,6 +178,7 @@ FlinkRelation::FunctionCall call_in(FlinkRelation& rows, const FlinkAggregate& c
     value = call.arguments[0].get();
   }
   if (!kFunctions.contains(call.name) || call.arguments.size() > 1 ||
+      (value != nullptr && value->GetReturnType().IsNested()) ||
       (adds && !value->GetReturnType().IsNumeric())) {
     refuse_for_flink("the aggregate function " + call.name + "()");
   }
@@ -206,6 +220,33 @@ FlinkRelation::FunctionCall concatenation_in(FlinkRelation& rows,
   }
   return {"LISTAGG(", field_in(rows, *arguments[0]), "STRING",
           ", " + flink_string(separator->ToString())};
+}
+
+// Translates list(). Flink cannot sort inside an aggregate, so each element carries its sort key,
+// and the list is sorted when Python receives it.
+FlinkRelation::FunctionCall list_in(FlinkRelation& rows,
+                                    const duckdb::BoundAggregateExpression& call) {
+  if (call.IsDistinct() || call.GetFilter()) {
+    refuse_for_flink("list() with DISTINCT or FILTER");
+  }
+  const duckdb::Expression& value = *call.GetChildren()[0];
+  FlinkFields used = {field_in(rows, value)};
+  std::string element = flink_packed(used[0].name, value.GetReturnType());
+  if (call.GetOrderBys()) {
+    const auto orders = orders_in(rows, call.GetOrderBys()->orders);
+    if (orders.size() != 1 || orders[0].field.type != "TIMESTAMP(6)" || orders[0].is_descending ||
+        orders[0].has_nulls_first) {
+      refuse_for_flink("list() in another order than by one ascending time");
+    }
+    used.push_back(orders[0].field);
+    element = "COALESCE(CAST(" + used[1].name + " AS STRING), '~') || " + element;
+  }
+  if (std::ranges::any_of(used, &FlinkField::is_bound)) {
+    rows.forget_session();
+  }
+  rows.flush();
+  return {"ARRAY_JOIN(ARRAY_AGG(", rows.add(element, "STRING"), flink_type_of(call.GetReturnType()),
+          " IGNORE NULLS), ''"};
 }
 
 // Returns the SQL for the frame of a window function, such as "ROWS 3 PRECEDING". Both ends of the
@@ -470,12 +511,14 @@ struct FlinkConstantTable {
 
 class FlinkPlanner {
  public:
-  FlinkPlanner(duckdb::Connection& connection, const std::map<std::string, ConnectorTable>& tables)
-      : connection_(connection), tables_(tables) {}
+  FlinkPlanner(duckdb::Connection& connection, const std::map<std::string, ConnectorTable>& tables,
+               const std::map<std::string, FlinkQuery>& views)
+      : connection_(connection), tables_(tables), views_(views) {}
 
-  FlinkQuery run(duckdb::LogicalOperator& plan) {
+  FlinkQuery run(duckdb::LogicalOperator& plan, FlinkTarget target) {
+    scope_.is_view = target.is_view;
     FlinkRelation rows = translate(plan);
-    scope_.query.select = rows.result();
+    scope_.query.select = target.is_view ? rows.view_result(target.event_time) : rows.result();
     scope_.query.is_updating = rows.is_updating();
     return scope_.query;
   }
@@ -513,6 +556,7 @@ class FlinkPlanner {
 
   duckdb::Connection& connection_;
   const std::map<std::string, ConnectorTable>& tables_;
+  const std::map<std::string, FlinkQuery>& views_;
   FlinkQueryContext scope_;
   std::vector<duckdb::LogicalOperator*> path_;  // the ancestors of the current clause
   // For each enclosing correlated subquery, the values that it takes from the outer rows.
@@ -523,6 +567,9 @@ FlinkRelation FlinkPlanner::input_of(duckdb::LogicalOperator& clause, size_t num
   path_.push_back(&clause);
   FlinkRelation rows = translate(*clause.children[number]);
   path_.pop_back();
+  if (clause.children.size() == 1) {
+    extract_python_calls(clause, rows);
+  }
   return rows;
 }
 
@@ -551,6 +598,10 @@ const duckdb::LogicalOperator* FlinkPlanner::consumer() const {
 
 FlinkRelation FlinkPlanner::translate(duckdb::LogicalOperator& clause) {
   FlinkRelation rows = is_fixed(clause) ? values(clause) : choose(clause);
+  if (clause.type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION &&
+      clause.type != duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
+    std::erase_if(rows.fields, is_python_result);  // other clauses pass all input fields on
+  }
   const auto columns = clause.GetColumnBindings();
   if (clause.HasProjectionMap()) {
     std::vector<size_t> indexes;
@@ -604,13 +655,16 @@ FlinkRelation FlinkPlanner::choose(duckdb::LogicalOperator& clause) {
 
 FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& clause) {
   const ConnectorTable* const table = stream_of(clause, tables_);
-  if (table == nullptr || table->is_companion || table->is_view) {
+  if (table == nullptr || table->is_companion) {
     refuse_for_flink(
         "the table " +
         (clause.GetTable() ? clause.GetTable()->name.GetIdentifierName() : clause.GetName()) +
         ", which is not a topic or a file");
   }
-  FlinkRelation rows(scope_, "SELECT * FROM " + flink_name(table->name), table->is_changing);
+  const FlinkQuery* const view = table->is_view ? &views_.at(table->name) : nullptr;
+  const bool has_rowtime = view ? view->event_time.has_value() : !table->is_changing;
+  FlinkRelation rows(scope_, "SELECT * FROM " + flink_name(table->name),
+                     view ? view->is_updating : table->is_changing);
   const auto columns = clause.GetColumnBindings();
   for (size_t i = 0; i < columns.size(); ++i) {
     const auto& index = clause.GetColumnIndex(columns[i]);
@@ -619,8 +673,11 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& clause) {
       continue;
     }
     const ColumnSpec& column = table->columns[index.GetPrimaryIndex()];
+    if (view == nullptr && flink_type(column.type).empty()) {
+      refuse_for_flink("the type " + column.type + " in a source");
+    }
     (void)rows.add(flink_name(column.name + kFlinkValueSuffix), flink_type_of(clause.types[i]));
-    if (column.name == table->event_time && !table->is_changing) {
+    if (column.name == table->event_time && has_rowtime) {
       rows.fields.back().rowtime = flink_name(kFlinkRowtime);
       rows.fields.back().keep = table->keep;
     }
@@ -647,7 +704,7 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
         begin || end ? field_in(rows, *(begin ? begin : end)->GetChildren()[0]) : FlinkField();
     if (const auto session = session_of(*expression)) {
       if (!std::exchange(has_session, true)) {
-        const FlinkField key = key_in(rows, session->key);
+        const FlinkFields keys = session_keys_in(rows, session->key);
         const FlinkField event = field_in(rows, session->time);
         if (event.rowtime.empty() || event.offset != 0 || session->gap % kFlinkTimeUnit != 0) {
           refuse_for_flink(session->gap % kFlinkTimeUnit != 0
@@ -655,7 +712,7 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
                                : "a session over rows that an earlier operator has buffered");
         }
         rows.require_millis(event);
-        rows.add_window(event, session->gap, 0, &key);
+        rows.add_window(event, session->gap, 0, keys);
       }
       indexes.push_back(bound(session->kind == TimeColumn::Kind::kEnd ? Role::kEnd : Role::kBegin));
     } else if (begin && !time.rowtime.empty()) {
@@ -673,8 +730,7 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
   return rows;
 }
 
-// Translates an UNNEST. Only two forms are supported: unnest([a, b, ...]) with an explicit list,
-// and the UNNEST that the sliding window function hop() expands to.
+// Translates unnest(), and the UNNEST that the sliding window function hop() expands to.
 FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
   FlinkRelation rows = input_of(clause);
   const duckdb::Expression& list =
@@ -702,14 +758,16 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
   for (size_t i = 0; elements != nullptr && i < elements->GetChildren().size(); ++i) {
     values.push_back(value_in(rows.fields, *elements->GetChildren()[i]));
   }
+  if (values.empty() && hop) {
+    refuse_for_flink(
+        "a hop() with this many slides per window, over rows that an earlier operator has "
+        "buffered");
+  }
   if (values.empty()) {
-    if (hop) {
-      refuse_for_flink(
-          "a hop() with this many slides per window, over rows that an earlier "
-          "operator has buffered");
-    } else {
-      refuse_for_flink("unnest() of " + list.ToString());
-    }
+    const std::string element = rows.unnest(flink_elements(value_in(rows.fields, list)));
+    (void)rows.add(flink_unpacked(element, clause.types.back()),
+                   flink_type_of(clause.types.back()));
+    return rows;
   }
   std::vector<FlinkRelation> copies(values.size(), rows);
   for (size_t i = 0; i < values.size(); ++i) {
@@ -730,6 +788,8 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
     const std::string name = call.Function().GetName().GetIdentifierName();
     if (name == "string_agg") {
       calls.push_back(concatenation_in(rows, call));
+    } else if (name == "list" || name == "array_agg") {
+      calls.push_back(list_in(rows, call));
     } else {
       calls.push_back(call_in(rows, {name, call.GetChildren(), call.GetFilter().get(),
                                      call.GetReturnType(), call.IsDistinct()}));
@@ -1371,7 +1431,8 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
 
 FlinkQuery flink_query(duckdb::Connection& connection,
                        duckdb::unique_ptr<duckdb::LogicalOperator> plan,
-                       const std::map<std::string, ConnectorTable>& tables) {
+                       const std::map<std::string, ConnectorTable>& tables,
+                       const std::map<std::string, FlinkQuery>& views, FlinkTarget target) {
   duckdb::Value is_ieee;
   (void)connection.context->TryGetCurrentSetting("ieee_floating_point_ops", is_ieee);
   if (is_ieee.ToString() == "false") {
@@ -1379,7 +1440,7 @@ FlinkQuery flink_query(duckdb::Connection& connection,
   }
   move_conditions_into_joins(plan);
   plan->ResolveOperatorTypes();
-  return FlinkPlanner(connection, tables).run(*plan);
+  return FlinkPlanner(connection, tables, views).run(*plan, target);
 }
 
 }  // namespace quorate::stream::kernel

@@ -35,6 +35,16 @@ std::string flink_list(const FlinkFields& fields, bool is_by_window = false) {
   return list;
 }
 
+size_t count_session_keys(const FlinkFields& fields) {
+  std::set<std::string> names;
+  for (const FlinkField& field : fields) {
+    if (field.role == FlinkRole::kSessionKey) {
+      names.insert(field.name);
+    }
+  }
+  return names.size();
+}
+
 std::string partition_by(const std::string& list) {
   if (list.empty()) {
     return "";
@@ -57,6 +67,20 @@ Time floor_millis(Time time) {
 }
 
 }  // namespace
+
+size_t index_in(const FlinkFields& fields, const duckdb::ColumnBinding& column) {
+  const auto found = std::ranges::find(fields, column, &FlinkField::binding);
+  if (found == fields.end()) {
+    refuse_for_flink("this correlated subquery");
+  }
+  return static_cast<size_t>(found - fields.begin());
+}
+
+std::string value_in(const FlinkFields& fields, const duckdb::Expression& expression) {
+  return flink_value(expression, [&fields](const duckdb::ColumnBinding& column) {
+    return fields[index_in(fields, column)].name;
+  });
+}
 
 FlinkField FlinkRelation::add(const std::string& expression, std::string type) {
   fields.push_back({new_name(), std::move(type)});
@@ -128,6 +152,47 @@ void FlinkRelation::filter(const std::string& condition) {
   select_ = "SELECT *" + from() + " WHERE " + condition;
 }
 
+std::string FlinkRelation::call_python(const std::string& name, const std::string& argument,
+                                       bool is_scalar) {
+  is_scalar &= !scope_->is_view;
+  const std::string function = (is_scalar ? "scalar_" : "table_") + name;
+  scope_->query.functions.insert(function);
+  flush();
+  const std::string call = flink_name(function) + "(" + add(argument, "STRING").name + ")";
+  fields.pop_back();
+  flush();
+  if (is_scalar) {
+    forget_session();
+    return call;
+  }
+  const std::string result = join_lateral("LATERAL TABLE(" + call + ")");
+  // A filter stays above the call if its fields seem to depend on the result.
+  const std::string always = "COALESCE(CHAR_LENGTH(" + result + "), 0) >= 0";
+  for (size_t i = 0; scope_->is_view && i < fields.size(); ++i) {
+    const FlinkField copy = add("CASE WHEN " + always + " THEN " + fields[i].name + " END", "");
+    fields.pop_back();
+    fields[i].name = copy.name;
+  }
+  return result;
+}
+
+std::string FlinkRelation::unnest(const std::string& array) {
+  if (!scope_->is_view) {
+    return join_lateral("UNNEST(" + array + ")");
+  }
+  scope_->query.functions.insert("each_element");  // see flink_python.h
+  const FlinkField argument = add(array, "ARRAY<STRING>");
+  fields.pop_back();
+  return join_lateral("LATERAL TABLE(each_element(" + argument.name + "))");
+}
+
+std::string FlinkRelation::join_lateral(const std::string& call) {
+  forget_window();
+  const std::string column = new_name();
+  select_ = "SELECT *" + from() + " CROSS JOIN " + call + " AS t(" + column + ")";
+  return column;
+}
+
 // Adds a field for the start or the end of the window, depending on `role`. The field's `offset` is
 // its distance from Flink's window_time column, which is one millisecond before the window's end.
 FlinkField FlinkRelation::add_bound(FlinkRole role) {
@@ -149,9 +214,9 @@ FlinkField FlinkRelation::add_bound(FlinkRole role) {
 // windows over `time`, which is the rowtime plus time.offset. To compensate, Flink's windows are
 // shifted back by that offset.
 void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
-                               const FlinkField* key) {
+                               const FlinkFields& keys) {
   forget_window();
-  std::string call = "((SELECT *" + from() + ")" + (key ? " PARTITION BY " + key->name : "") +
+  std::string call = "((SELECT *" + from() + ") " + partition_by(flink_list(keys)) +
                      ", DESCRIPTOR(" + time.rowtime + "), ";
   call += (slide > 0 && slide < size ? flink_interval(slide) + ", " : "") + flink_interval(size);
   if (slide > 0 && time.offset % slide != 0) {
@@ -166,13 +231,16 @@ void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
   select_ = "SELECT * FROM TABLE(" + function + call + "))";
   window_ = {size, slide, time.offset, "window_start", "window_end", "window_time"};
   for (FlinkField& field : fields) {
-    field.role = key && field.name == key->name ? FlinkRole::kSessionKey : FlinkRole::kPlain;
+    if (std::ranges::count(keys, field.name, &FlinkField::name) > 0) {
+      field.role = FlinkRole::kSessionKey;
+    }
     // A session window (slide == 0) emits its rows only when the session closes. Their event times
     // are behind the watermark by then, so later operators cannot use them as event times.
     if (slide == 0) {
       field.rowtime = "";
     }
   }
+  window_->keys = count_session_keys(fields);
   rename();
   (void)add_bound(FlinkRole::kBegin);
   (void)add_bound(FlinkRole::kEnd);
@@ -182,12 +250,9 @@ void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
 }
 
 bool FlinkRelation::is_by_window(const FlinkFields& keys) const {
-  const auto count = [&keys](FlinkRole role) {
-    return std::ranges::count(keys, role, &FlinkField::role);
-  };
+  const bool has_plain = std::ranges::count(keys, FlinkRole::kPlain, &FlinkField::role) > 0;
   return window_ && std::ranges::any_of(keys, &FlinkField::is_bound) &&
-         (window_->slide > 0 ||
-          (count(FlinkRole::kSessionKey) > 0 && count(FlinkRole::kPlain) == 0));
+         (window_->slide > 0 || (count_session_keys(keys) == window_->keys && !has_plain));
 }
 
 // In SQL, an aggregate without GROUP BY returns a row even for empty input, but Flink emits nothing
@@ -253,6 +318,7 @@ void FlinkRelation::distinct(bool may_wait) {
     // input rows.
     const auto index = static_cast<size_t>(time - fields.begin());
     const FlinkField before = *time;
+    scope_->query.needs_event_time = true;
     add_window({.name = "", .rowtime = before.rowtime}, kFlinkTimeUnit, kFlinkTimeUnit);
     group(FlinkFields(fields), {});
     fields[index].rowtime = window_->time;
@@ -365,6 +431,7 @@ void FlinkRelation::over(const std::vector<FunctionCall>& calls, const FlinkFiel
   }
   flush();
   scope_->query.has_permanent_state |= partitions.empty();
+  scope_->query.needs_event_time = true;
 }
 
 void FlinkRelation::limit(uint64_t count, uint64_t offset) {
@@ -433,6 +500,9 @@ void FlinkRelation::join(FlinkRelation right, Join join) {
     join.interval = retention(right);
     scope_->query.has_permanent_state |= !join.interval;
   }
+  const bool drops_nulls =
+      keeps_rowtimes && std::ranges::none_of(join.keys, &JoinKey::matches_null);
+  scope_->query.needs_event_time |= join.interval && !drops_nulls;
   join_rows(right, join, by_window);
   // An outer interval join may emit unmatched rows one millisecond behind the watermark. Later
   // operators would see them as late, so the time columns can no longer serve as event times.
@@ -546,6 +616,17 @@ std::string FlinkRelation::result() {
     add_item(list, fields[i].name + " AS r" + std::to_string(i));
   }
   return "SELECT " + list + from();
+}
+
+std::string FlinkRelation::view_result(std::optional<size_t> time) {
+  if (!arbitrary_.empty()) {
+    refuse_for_flink(*arbitrary_.begin() + " in a materialized view without a connector");
+  }
+  if (time && !fields[*time].rowtime.empty() && fields[*time].offset == 0) {
+    scope_->query.event_time = time;
+    fields.push_back({fields[*time].rowtime});
+  }
+  return result();
 }
 
 }  // namespace quorate::stream::kernel

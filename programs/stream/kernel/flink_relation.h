@@ -34,14 +34,21 @@ struct FlinkField {
   Time offset = 0;
   Time keep = 0;               // for an event time column: its table's option `keep`
   bool is_comparable = false;  // already normalized by flink_comparable()
+  // For a struct that was built from other fields: their names at that time.
+  std::vector<std::string> members = {};
 
   [[nodiscard]] bool is_bound() const { return role == Role::kBegin || role == Role::kEnd; }
 };
 using FlinkFields = std::vector<FlinkField>;
 
+[[nodiscard]] size_t index_in(const FlinkFields& fields, const duckdb::ColumnBinding& column);
+// Translates an expression over these fields.
+[[nodiscard]] std::string value_in(const FlinkFields& fields, const duckdb::Expression& expression);
+
 // The state that all FlinkRelations of one query share.
 struct FlinkQueryContext {
   size_t names = 0;  // the number of column names that are in use
+  bool is_view = false;
   FlinkQuery query;
 };
 
@@ -93,10 +100,15 @@ class FlinkRelation {
   // Gives new names to the fields and their hidden columns, and drops all other columns.
   void rename();
   void filter(const std::string& condition);
+  // Calls a Python function for each row (flink_python.h), and returns SQL for its result.
+  [[nodiscard]] std::string call_python(const std::string& name, const std::string& argument,
+                                        bool is_scalar);
+  // Repeats each row for each element of an ARRAY, and returns SQL for that element.
+  [[nodiscard]] std::string unnest(const std::string& array);
   // Assigns rows to windows, and appends the window's start and end as fields. A `slide` of 0 means
-  // session windows per `key`, with `size` as the session gap.
+  // session windows per `keys`, with `size` as the session gap.
   // REQUIRES: time.rowtime is set.
-  void add_window(const FlinkField& time, Time size, Time slide, const FlinkField* key = nullptr);
+  void add_window(const FlinkField& time, Time size, Time slide, const FlinkFields& keys = {});
   // Appends another field for the start or the end of the window.
   FlinkField add_bound(FlinkField::Role role);
   // Turns the start and end of a session window into ordinary fields. Flink supports only one
@@ -133,6 +145,8 @@ class FlinkRelation {
 
   // Returns the query, whose columns are the fields.
   [[nodiscard]] std::string result();
+  // Returns the query of a materialized view, which also has the rowtime of the field `time`.
+  [[nodiscard]] std::string view_result(std::optional<size_t> time);
   [[nodiscard]] bool is_updating() const { return is_updating_; }
   // Returns true if a GROUP BY on these keys is a windowed aggregation, whose groups are final once
   // their window closes.
@@ -149,6 +163,7 @@ class FlinkRelation {
     std::string begin = {};
     std::string end = {};
     std::string time = {};  // Flink's window_time; empty if an operator has dropped it
+    size_t keys = 0;        // the number of different keys of a session
 
     [[nodiscard]] bool is_like(const Window& other) const {
       return slide > 0 && size == other.size && slide == other.slide && shift == other.shift;
@@ -157,6 +172,7 @@ class FlinkRelation {
 
   [[nodiscard]] std::string new_name() const { return "c" + std::to_string(++scope_->names); }
   [[nodiscard]] std::string from();
+  [[nodiscard]] std::string join_lateral(const std::string& call);
   void forget_window();
   void forget_rowtimes();
   void merge_arbitrary(const FlinkRelation& other);

@@ -2,6 +2,8 @@
 // Names, constants and types in the SQL of Apache Flink, and the result of translating a query.
 #pragma once
 
+#include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 
@@ -23,6 +25,11 @@ struct FlinkQuery {
   // never expire, such as a sum without GROUP BY.
   bool has_permanent_state = false;
   bool has_session = false;
+  bool needs_event_time = false;  // a row whose event time is NULL would give a wrong result
+  // The functions of the Python module quorate.flink that it calls.
+  std::set<std::string> functions;
+  // For a materialized view: the index of the column whose rowtime follows the other columns.
+  std::optional<size_t> event_time;
   Time window_delay = 0;  // the total time by which the query's windows can delay a row
 };
 

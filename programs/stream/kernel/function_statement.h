@@ -37,9 +37,9 @@ void mark_materialized_views(std::string& script);
 void mark_temporal_joins(std::string& script);
 
 // Makes a Python function callable from SQL. Its calls are passed to `outside`, which must outlive
-// the database.
-void create_function(duckdb::Connection& connection, FunctionStatement text,
-                     ExternalFunctions& outside);
+// the database. Returns the function with its signature.
+[[nodiscard]] PythonFunction create_function(duckdb::Connection& connection, FunctionStatement text,
+                                             ExternalFunctions& outside);
 // Registers the SQL function get_key(name), which reads a key of the cluster through `outside`.
 void add_lookups(duckdb::Connection& connection, ExternalFunctions& outside);
 // Returns true for a call that DuckDB does not evaluate itself: a Python function or get_key().

@@ -300,10 +300,11 @@ void add_python(duckdb::Connection& connection, FunctionStatement& text,
 
 }  // namespace
 
-void create_function(duckdb::Connection& connection, FunctionStatement text,
-                     ExternalFunctions& outside) {
+PythonFunction create_function(duckdb::Connection& connection, FunctionStatement text,
+                               ExternalFunctions& outside) {
   try {
     add_python(connection, text, outside);
+    return std::move(text.function);
   } catch (const std::exception& error) {
     // Rethrow only the message. DuckDB's error position is not an offset into the user's script.
     throw duckdb::BinderException("function %s: %s", text.function.name,

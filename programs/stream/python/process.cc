@@ -51,8 +51,16 @@ std::vector<char*> child_environment() {
   return passed;
 }
 
+std::string label_of(const kernel::PythonFunction& function) {
+  const std::string step = option_of(function, "step");
+  return step.empty() ? "the function " + function.name : "the step " + step;
+}
+
+}  // namespace
+
 std::string description_of(const kernel::PythonFunction& function) {
   return "{\"name\":" + json_text(function.name) + ",\"signature\":" + function.signature +
+         ",\"label\":" + json_text(label_of(function)) +
          ",\"source\":" + json_text(function.source) +
          ",\"script\":" + json_text(as_text(function.script)) +
          ",\"line\":" + std::to_string(function.line) +
@@ -60,8 +68,6 @@ std::string description_of(const kernel::PythonFunction& function) {
          ",\"is_step\":" + (function.options.contains("step") ? "true" : "false") +
          ",\"takes_lists\":" + (option_of(function, "batch") == "true" ? "true" : "false") + "}";
 }
-
-}  // namespace
 
 Status PythonProcess::check(const kernel::PythonFunction& function) {
   for (const auto& [name, value] : function.options) {
@@ -216,9 +222,7 @@ int PythonProcess::stop() {
 }
 
 Status PythonProcess::failure(Code code, const std::string& text) const {
-  const std::string step = option_of(function_, "step");
-  return Status(
-      code, (step.empty() ? "the function " + function_.name : "the step " + step) + " " + text);
+  return Status(code, label_of(function_) + " " + text);
 }
 
 }  // namespace quorate::stream

@@ -23,6 +23,9 @@ namespace quorate::stream {
 
 extern const char* const kFunctionProgram;  // quorate_function.py
 
+// Returns the JSON from which that program loads the function.
+[[nodiscard]] std::string description_of(const kernel::PythonFunction& function);
+
 class PythonProcess {
  public:
   // Fails if an option of the function is unknown or has an invalid value.

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs one function of a script for the stream engine, with the standard library only.
 
-process.h describes the messages, and kernel/functions.h the columns in them.
+process.h describes the messages, and kernel/functions.h the columns in them. Apache Flink loads
+this program too, and uses FlinkFunction.
 """
 import array
 import datetime
@@ -299,17 +300,21 @@ class Function:
         source = Bytes(request)
         count = source.numbers("I", 1)[0]
         columns = [parameter.read(source, count) for parameter in self.parameters]
+        result = self.evaluate(columns, count)
+        first = self.first_failure.encode(errors="replace")
+        return struct.pack("=BII", 0, self.failures, len(first)) + first + result
+
+    def evaluate(self, columns, count):
+        """Returns the encoded results."""
         self.failures, self.first_failure = 0, ""
         values = self.call_lists(columns, count) if self.takes_lists else None
         if values is None:
             values = self.call_rows(columns, count)
         try:
-            result = self.result.write(values)
+            return self.result.write(values)
         except Exception:
-            result = self.result.write([self.checked(value, columns, row)
-                                        for row, value in enumerate(values)])
-        first = self.first_failure.encode(errors="replace")
-        return struct.pack("=BII", 0, self.failures, len(first)) + first + result
+            return self.result.write([self.checked(value, columns, row)
+                                      for row, value in enumerate(values)])
 
     def call_lists(self, columns, count):
         """Calls the function with whole columns. With on_error = 'skip', a failure returns None,
@@ -365,6 +370,85 @@ class Function:
             raise Failed(self.first_failure + (
                 '\nTo drop such rows, create the job with on_error="skip"' if self.is_step else
                 "\nTo get NULL for such rows, create the function WITH (on_error = 'skip')"))
+
+
+def unpack(text, readers):
+    """Returns the elements of a packed struct or list (kernel/flink_expression.h)."""
+    elements = sorted([one.partition("=") for one in text.split(",")[:-1]], key=lambda one: one[0])
+    return [read(one.replace("%3D", "=").replace("%2C", ",").replace("%25", "%")) if mark else None
+            for read, (_, mark, one) in zip(readers, elements)]
+
+
+def pack(values, writers):
+    return "".join(["," if value is None else "=%s," % write(value).replace("%", "%25")
+                    .replace(",", "%2C").replace("=", "%3D")
+                    for write, value in zip(writers, values)])
+
+
+def write_huge(number):
+    if abs(number) >= 10 ** 38:  # Flink would read it as NULL
+        raise Failed(f"its result {number} has more than the 38 digits that Flink supports")
+    return str(number)
+
+
+TEXT_CODECS = {
+    "BOOLEAN": (lambda text: text.upper() == "TRUE", str),
+    "HUGEINT": (int, write_huge),
+    "DOUBLE": (float, json.dumps),  # it spells NaN and Infinity as Java does
+    "DECIMAL": (decimal.Decimal, "{:f}".format),
+    "VARCHAR": (str, str),
+    "JSON": (json.loads, json.JSONEncoder(separators=(",", ":")).encode),
+    "DATE": (datetime.date.fromisoformat, str),
+    "TIMESTAMP": (datetime.datetime.fromisoformat, str),
+    **dict.fromkeys(["TINYINT", "SMALLINT", "INTEGER", "BIGINT"], (int, str)),
+}
+
+
+def text_codec(kind):
+    """Returns the functions that read and write a value in the form of Flink's casts to text."""
+    if kind[0] == "LIST":
+        readers, writers = map(itertools.repeat, text_codec(kind[1]))
+        return lambda text: unpack(text, readers), lambda values: pack(values, writers)
+    if kind[0] == "STRUCT":
+        names = list(map(urllib.parse.unquote, kind[1]))
+        readers, writers = zip(*map(text_codec, kind[1].values()))
+        return (lambda text: dict(zip(names, unpack(text, readers))),
+                lambda row: pack(row.values(), writers))
+    return TEXT_CODECS[kind[0]]
+
+
+class FlinkFunction:
+    """Calls a function for one row. The result passes through the engine's encoding, so that it is
+    checked and converted by the same rules."""
+
+    def __init__(self, description, count_skipped):
+        self.label, self.count_skipped = description["label"], count_skipped
+        self.has_skipped = False
+        result, *parameters = map(text_codec, description["signature"])
+        self.write, self.readers = result[1], [read for read, _ in parameters]
+        self.function = self.reporting(Function, description)
+
+    def __call__(self, arguments):
+        """`arguments` is None for a row that must not reach the function."""
+        return None if arguments is None else self.reporting(self.call, arguments)
+
+    def call(self, arguments):
+        function = self.function
+        encoded = function.evaluate([[one] for one in unpack(arguments, self.readers)], 1)
+        if function.failures:
+            self.count_skipped()
+            if not self.has_skipped:
+                print(f"{self.label} has skipped a row:\n{function.first_failure}", file=sys.stderr)
+            self.has_skipped = True
+        value, = function.result.read(Bytes(encoded), 1)
+        return None if value is None else self.write(value)
+
+    def reporting(self, call, argument):
+        try:
+            return call(argument)
+        except BaseException as error:  # also sys.exit()
+            text = str(error) if isinstance(error, Failed) else shown(error)
+        raise Failed(f"{self.label} has failed:\n{text}")
 
 
 def confine():

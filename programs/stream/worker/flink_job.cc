@@ -1,373 +1,420 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/worker/flink_job.h"
 
-#include <boost/json/array.hpp>
-#include <boost/json/object.hpp>
-#include <boost/json/parse.hpp>
-#include <boost/json/serialize.hpp>
-
 #include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <csignal>
-#include <map>
-#include <memory>
-#include <string>
+#include <optional>
+#include <sstream>
 #include <thread>
-#include <vector>
+#include <tuple>
 
-#include "base/status.h"
-#include "base/text.h"
-#include "cli/client/http_client.h"
-#include "programs/stream/kernel/flink_text.h"
-#include "programs/stream/worker/cluster_checkpoints.h"
+#include "programs/stream/worker/flink_client.h"
 #include "programs/stream/worker/flink_translate.h"
 #include "programs/stream/worker/table_version_guard.h"
-
-namespace quorate::stream::flink {
-
-// FlinkGateway: a client of Apache Flink's SQL gateway, using version 1 of its REST API.
-//
-//   POST /v1/sessions                              a session, which remembers tables
-//   POST /v1/sessions/S/statements                 an operation, which runs a statement
-//   GET  /v1/sessions/S/operations/O/status        until it is FINISHED
-//   GET  /v1/sessions/S/operations/O/result/0      its rows, or the job ID for an INSERT
-
-struct FlinkJobStatus {
-  std::string id;
-  std::string name;
-  std::string state;  // RUNNING, FINISHED, FAILED, CANCELED and others
-  [[nodiscard]] bool has_ended() const {
-    return state == "FINISHED" || state == "FAILED" || state == "CANCELED";
-  }
-};
-
-class FlinkGateway {
- public:
-  // The settings apply to all jobs that are submitted through this session.
-  [[nodiscard]] static Result<std::unique_ptr<FlinkGateway>> open(
-      const std::string& url, const std::map<std::string, std::string>& settings);
-  ~FlinkGateway();
-
-  // Runs the statements, the last of which starts a job, and returns the job's id. Fails with
-  // kInvalidArgument if Flink rejects a statement. After any other error, the job may have started.
-  [[nodiscard]] Result<std::string> submit(const std::vector<std::string>& statements);
-  // Returns all jobs that Flink knows, the newest first.
-  [[nodiscard]] Result<std::vector<FlinkJobStatus>> jobs();
-  // Stops the job, with a savepoint if Flink has a savepoint directory.
-  [[nodiscard]] Status stop(const std::string& id);
-
- private:
-  explicit FlinkGateway(client::Options options) : http_(std::move(options)) {}
-  [[nodiscard]] Result<boost::json::object> call(const std::string& method, const std::string& path,
-                                                 const boost::json::object& body = {});
-  // Runs a statement and waits for its result. `refusal` is the error code to use if Flink cannot
-  // run it.
-  [[nodiscard]] Result<boost::json::object> run(const std::string& statement,
-                                                Code refusal = Code::kUnavailable);
-
-  client::HttpClient http_;
-  std::string session_;
-};
-
-namespace json = boost::json;
-
-namespace {
-
-constexpr auto kPoll = std::chrono::milliseconds(100);
-
-std::string text_at(const json::object& object, std::string_view name) {
-  const json::value* const value = object.if_contains(name);
-  if (value == nullptr || !value->is_string()) {
-    return "";
-  }
-  return std::string(value->get_string());
-}
-
-// Extracts the root cause from a Java stack trace: the first line of the last "Caused by".
-std::string cause_in(const std::string& text) {
-  const size_t last = text.rfind("Caused by: ");
-  const size_t begin = last == std::string::npos ? 0 : last + 11;
-  return text.substr(begin, text.find("\\n", begin) - begin);
-}
-
-}  // namespace
-
-Result<std::unique_ptr<FlinkGateway>> FlinkGateway::open(
-    const std::string& url, const std::map<std::string, std::string>& settings) {
-  constexpr std::string_view kHttp = "http://";
-  constexpr std::string_view kHttps = "https://";
-  const bool is_tls = url.starts_with(kHttps);
-  if (!is_tls && !url.starts_with(kHttp)) {
-    return Status(Code::kInvalidArgument, "the SQL gateway must be a URL like http://flink:8083");
-  }
-  std::string node = url.substr(is_tls ? kHttps.size() : kHttp.size());
-  node.resize(std::min(node.find('/'), node.size()));
-  auto gateway = std::unique_ptr<FlinkGateway>(new FlinkGateway({.nodes = {node}, .tls = is_tls}));
-  json::object properties;
-  for (const auto& [name, value] : settings) {
-    properties[name] = value;
-  }
-  const auto session = gateway->call("POST", "/v1/sessions", {{"properties", properties}});
-  RETURN_IF_ERROR(session);
-  gateway->session_ = text_at(*session, "sessionHandle");
-  return gateway;
-}
-
-FlinkGateway::~FlinkGateway() {
-  if (!session_.empty()) {
-    (void)call("DELETE", "/v1/sessions/" + session_);
-  }
-}
-
-Result<json::object> FlinkGateway::call(const std::string& method, const std::string& path,
-                                        const json::object& body) {
-  const bool has_body = method == "POST";
-  const auto answer = http_.call({.method = method,
-                                  .target = path,
-                                  .body = has_body ? json::serialize(body) : "",
-                                  .headers = {{"Content-Type", "application/json"}}});
-  if (!answer.ok()) {
-    return answer.status().saying("Flink: " + cause_in(answer.status().message()));
-  }
-  boost::system::error_code error;
-  json::value value = json::parse(answer->body, error);
-  if (error || !value.is_object()) {
-    return Status(Code::kUnavailable, "Flink: " + path + " did not return a JSON object");
-  }
-  return std::move(value.as_object());
-}
-
-Result<json::object> FlinkGateway::run(const std::string& statement, Code refusal) {
-  const std::string session = "/v1/sessions/" + session_;
-  const auto begun = call("POST", session + "/statements", {{"statement", statement}});
-  RETURN_IF_ERROR(begun);
-  const std::string operation = session + "/operations/" + text_at(*begun, "operationHandle");
-  while (true) {
-    const auto status = call("GET", operation + "/status");
-    RETURN_IF_ERROR(status);
-    const std::string state = text_at(*status, "status");
-    if (state != "INITIALIZED" && state != "PENDING" && state != "RUNNING") {
-      // If the operation has failed, this request returns its error.
-      auto result = call("GET", operation + "/result/0");
-      if (!result.ok() && state == "ERROR") {
-        return Status(refusal, result.status().message());
-      }
-      return result;
-    }
-    std::this_thread::sleep_for(kPoll);
-  }
-}
-
-Result<std::string> FlinkGateway::submit(const std::vector<std::string>& statements) {
-  std::string job;
-  for (const std::string& statement : statements) {
-    const auto result = run(statement, Code::kInvalidArgument);
-    RETURN_IF_ERROR(result);  // the error must not quote the statement, which may have a password
-    job = text_at(*result, "jobID");
-  }
-  if (job.empty()) {
-    return Status(Code::kUnavailable, "Flink did not return a job id");
-  }
-  return job;
-}
-
-Result<std::vector<FlinkJobStatus>> FlinkGateway::jobs() {
-  const auto result = run("SHOW JOBS");
-  RETURN_IF_ERROR(result);
-  boost::system::error_code error;
-  const json::value all(*result);
-  const json::value* const rows = all.find_pointer("/results/data", error);
-  std::vector<std::pair<std::string, FlinkJobStatus>> found;  // {start time, job}
-  for (size_t i = 0; rows != nullptr && rows->is_array() && i < rows->get_array().size(); ++i) {
-    const json::value* const fields = rows->get_array()[i].find_pointer("/fields", error);
-    if (fields == nullptr || !fields->is_array() || fields->get_array().size() < 4) {
-      continue;
-    }
-    std::vector<std::string> texts;
-    for (const json::value& field : fields->get_array()) {
-      texts.push_back(field.is_string() ? std::string(field.get_string()) : json::serialize(field));
-    }
-    found.emplace_back(texts[3], FlinkJobStatus{texts[0], texts[1], texts[2]});
-  }
-  std::stable_sort(found.begin(), found.end(),
-                   [](const auto& a, const auto& b) { return a.first > b.first; });
-  std::vector<FlinkJobStatus> jobs;
-  for (auto& [begun, job] : found) {
-    jobs.push_back(std::move(job));
-  }
-  return jobs;
-}
-
-Status FlinkGateway::stop(const std::string& id) {
-  const Status saved = run("STOP JOB " + kernel::flink_string(id) + " WITH SAVEPOINT").status();
-  if (!saved.ok()) {
-    return run("STOP JOB " + kernel::flink_string(id)).status();
-  }
-  return saved;
-}
-
-}  // namespace quorate::stream::flink
+#include "verb/bytes.h"
 
 namespace quorate::stream {
 namespace {
 
-constexpr std::string_view kFlink = "flink=";
+using flink::FlinkJobStatus;
+
 constexpr auto kStatusPollInterval = std::chrono::milliseconds(500);
+// Flink refreshes its metrics only every ten seconds, and reading them takes many requests.
+constexpr auto kFlinkMetricsInterval = std::chrono::seconds(5);
+// A cancelled job occupies its worker's slot for this long if Flink does not respond.
+constexpr auto kFlinkStopTimeout = std::chrono::minutes(1);
 // The minimum checkpoint interval, since Flink's checkpoints cost more than ours.
 constexpr uint64_t kIntervalMillisMin = 1'000;
 
 std::atomic<bool> is_unwanted = false;
 
-// Returns the job's name in Flink: "quorate/pool/job@1797994830335". The number is the submission
-// time.
-std::string name_of(const Assignment& assignment) {
-  return "quorate/" + assignment.worker.pool + "/" + assignment.job + "@" +
-         std::to_string(assignment.submitted_at_ms);
+// Identifies a run. The fields are part of its name in Flink, so that the next attempt finds a run
+// whose worker died before it could record it.
+struct FlinkRunKey {
+  uint64_t submitted_at_ms = 0;
+  uint64_t checkpoint = 0;  // the number of our last checkpoint before the run
+  uint64_t parallel = 0;
+};
+
+// FlinkRun is the content of our checkpoints.
+struct FlinkRun {
+  FlinkRunKey key = {};
+  std::string id = {};  // empty before the first run
+  // The state from which the next run starts; empty: none. Until this run completes a checkpoint,
+  // it is the state from which this run has started.
+  std::string path = {};
+  bool has_checkpoint = false;
+  bool has_ended = false;
+  bool was_stopped = false;  // the run was told to end, and has not finished or failed
+  uint64_t fingerprint = 0;  // see flink::TranslatedJob
+  std::string marks = {};    // see TableVersionGuard::save()
+  static void fields(auto& self, auto& io) {
+    io("submitted_at_ms", self.key.submitted_at_ms);
+    io("checkpoint", self.key.checkpoint);
+    io("parallel", self.key.parallel);
+    io("id", self.id);
+    io("path", self.path);
+    io("has_checkpoint", self.has_checkpoint);
+    io("has_ended", self.has_ended);
+    io("was_stopped", self.was_stopped);
+    io("fingerprint", self.fingerprint);
+    io("marks", self.marks);
+  }
+};
+
+bool is_transient(const Status& status) {
+  return !status.ok() && row_of(status.code()).retry != RetrySafety::kNo;
 }
 
-// Returns true if `name` belongs to an earlier submission of the same job.
-bool is_earlier(const std::string& name, const Assignment& assignment) {
-  const std::string ours = name_of(assignment);
-  const size_t size = ours.rfind('@') + 1;
-  uint64_t submitted_at = 0;
-  return name.compare(0, size, ours, 0, size) == 0 &&
-         read_whole(std::string_view(name).substr(size), submitted_at) &&
-         submitted_at < assignment.submitted_at_ms;
+class FlinkAttempt {
+ public:
+  FlinkAttempt(Client& client, const Assignment& assignment, flink::RunnerOptions runner)
+      : client_(client),
+        assignment_(assignment),
+        runner_(std::move(runner)),
+        prefix_("quorate/" + assignment.worker.pool + "/" + assignment.job + "@"),
+        number_(assignment.number) {}
+
+  Status run();
+
+ private:
+  [[nodiscard]] bool is_run_current() const {
+    return !(run_.has_ended && run_.was_stopped) &&
+           run_.key.submitted_at_ms == assignment_.submitted_at_ms &&
+           run_.key.parallel == assignment_.parallel;
+  }
+  [[nodiscard]] std::optional<FlinkRunKey> key_of(const FlinkJobStatus& job) const;
+  [[nodiscard]] Status connect_to_flink();
+  [[nodiscard]] Status ensure_current_run();
+  [[nodiscard]] Status adopt_unrecorded_run();
+  // Starts a run and records it. If `id` is not empty, Flink has started that run already.
+  [[nodiscard]] Status start_run(const FlinkRunKey& key, std::string id = {});
+  [[nodiscard]] Result<std::string> submit(const FlinkRunKey& key, const flink::TranslatedJob& job);
+  [[nodiscard]] Status stop_run();
+  [[nodiscard]] Status follow_run();
+  [[nodiscard]] Status poll();
+  [[nodiscard]] Status read_progress();
+  [[nodiscard]] Status record_forgotten_run();
+  [[nodiscard]] Status record();
+  [[nodiscard]] Status leave();
+
+  Client& client_;
+  const Assignment& assignment_;
+  const flink::RunnerOptions runner_;
+  const std::string prefix_;  // the names of all runs begin with it
+  std::unique_ptr<flink::FlinkClient> flink_;
+  uint64_t number_;  // the number of our last checkpoint
+  FlinkRun run_;
+  // These fields have Flink's latest responses about run_.
+  FlinkJobStatus status_;
+  flink::FlinkCheckpoint checkpoint_;
+  flink::FlinkMetrics metrics_;
+  std::string error_;
+  std::chrono::steady_clock::time_point metrics_due_ = {};
+};
+
+Status FlinkAttempt::run() {
+  if (number_ != 0 && !verb::read_value(assignment_.state, run_)) {
+    return Status(Code::kCorrupted, "the checkpoint is not that of a job in Flink");
+  }
+  Status status = ensure_current_run();
+  if (status.ok()) {
+    status = follow_run();
+  }
+  if (is_unwanted || status.code() == Code::kLeaseLost) {
+    return leave();
+  }
+  return status;
 }
 
-using OpenGateway = Result<std::unique_ptr<flink::FlinkGateway>>;
-
-OpenGateway open(const Assignment& assignment) {
-  return flink::FlinkGateway::open(
-      assignment.runner.substr(kFlink.size()),
-      {{"pipeline.name", name_of(assignment)},
-       {"parallelism.default", std::to_string(assignment.parallel)},
-       {"table.local-time-zone", "UTC"},
-       {"execution.checkpointing.interval",
-        std::to_string(std::max(assignment.interval_ms, kIntervalMillisMin)) + " ms"}});
+Status FlinkAttempt::ensure_current_run() {
+  if (!is_run_current()) {
+    RETURN_IF_ERROR(adopt_unrecorded_run());
+  }
+  if (is_run_current()) {
+    return Status::success();
+  }
+  RETURN_IF_ERROR(stop_run());
+  return start_run({assignment_.submitted_at_ms, number_, assignment_.parallel});
 }
 
-// Returns the settings that limit how often Flink restarts a failing job. By default, Flink
-// restarts it forever, and the gateway keeps reporting it as running.
-std::vector<std::string> restart_settings(uint64_t failures_max) {
-  const std::string delay = "restart-strategy.exponential-delay.";
-  return {flink::setting("restart-strategy.type", failures_max == 0 ? "none" : "exponential-delay"),
-          flink::setting(delay + "attempts-before-reset-backoff",
-                         std::to_string(std::min<uint64_t>(failures_max, INT32_MAX))),
-          flink::setting(delay + "backoff-multiplier", "2"),
-          // Flink resets its failure count after this long without a failure. The time must exceed
-          // the five minutes for which a restarted job may wait for task slots.
-          flink::setting(delay + "reset-backoff-threshold", "10 min"),
-          // Keep the last checkpoint of a failed job. With this value, Flink deletes the checkpoint
-          // when the job is cancelled, but not when it fails.
-          flink::setting("execution.checkpointing.externalized-checkpoint-retention",
-                         "DELETE_ON_CANCELLATION")};
+std::optional<FlinkRunKey> FlinkAttempt::key_of(const FlinkJobStatus& job) const {
+  if (!job.name.starts_with(prefix_)) {
+    return std::nullopt;
+  }
+  FlinkRunKey key;
+  std::istringstream text(job.name.substr(prefix_.size()));
+  const bool is_valid = text >> key.submitted_at_ms && text.get() == '.' &&
+                        text >> key.checkpoint && text.get() == '.' && text >> key.parallel;
+  if (!is_valid || !text.eof()) {
+    return std::nullopt;
+  }
+  return key;
 }
 
-// Submits the job to Flink and returns Flink's ID for it. If Flink already has the job, because a
-// previous attempt died before recording the ID, that job is reused. If the user has resubmitted
-// the job, the earlier submission is stopped first. Flink may still be running that submission if
-// no worker was alive to stop it.
-Result<std::string> start(Client& client, flink::FlinkGateway& gateway,
-                          const Assignment& assignment) {
-  const auto jobs = gateway.jobs();
+Status FlinkAttempt::connect_to_flink() {
+  if (flink_ == nullptr) {
+    auto connected = flink::FlinkClient::connect(runner_);
+    RETURN_IF_ERROR(connected);
+    flink_ = std::move(*connected);
+  }
+  return Status::success();
+}
+
+// Also cancels the runs of a job that this one has replaced while no worker could stop them.
+Status FlinkAttempt::adopt_unrecorded_run() {
+  RETURN_IF_ERROR(connect_to_flink());
+  const auto jobs = flink_->jobs();
   RETURN_IF_ERROR(jobs);
-  for (const flink::FlinkJobStatus& job : *jobs) {
-    if (is_earlier(job.name, assignment) && !job.has_ended()) {
-      RETURN_IF_ERROR(gateway.stop(job.id));
-    }
-  }
-  TableVersionGuard marks([&client](const std::string&) { return Result<Client*>(&client); },
-                          &assignment);
-  std::vector<std::string> sinks;
-  const auto translated = flink::translate({{assignment.job, assignment.script}},
-                                           assignment.worker.pool + "/" + assignment.job,
-                                           [&](const std::vector<kernel::Statement>& all) {
-                                             for (const kernel::Statement& statement : all) {
-                                               sinks.push_back(statement.target);
-                                             }
-                                             return marks.open(all, "");
-                                           });
-  RETURN_IF_ERROR(translated);
-  const auto known = std::ranges::find(*jobs, name_of(assignment), &flink::FlinkJobStatus::name);
-  Result<std::string> id = known == jobs->end() ? std::string() : known->id;
-  if (id->empty()) {
-    RETURN_IF_ERROR(marks.publish());  // a job in Flink always starts without state
-    const auto submitted = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
-    RETURN_IF_ERROR(submitted);
-    std::vector<std::string> statements = restart_settings(submitted->failures_max);
-    statements.insert(statements.end(), translated->begin(), translated->end());
-    id = gateway.submit(statements);
-    RETURN_IF_ERROR(id);
-  }
-  // Give each sink table a new version ("mark", see table_version_guard.h) to record that this job
-  // writes to it. The version is the submission time, which a restart does not change. This step
-  // comes last, so that the sinks do not count as written if Flink rejects the script.
-  for (const std::string& sink : sinks) {
-    marks.advance(sink, assignment.submitted_at_ms);
-  }
-  const Status marked = marks.publish();
-  if (marked.code() == Code::kPreconditionFailed) {  // another job has started at the same time
-    RETURN_IF_ERROR(gateway.stop(*id));
-  }
-  RETURN_IF_ERROR(marked);
-  return id;
-}
-
-// Polls the job until it has ended or this process is told to stop.
-//
-// If Flink's SQL gateway is down, the job itself keeps running, so this function waits until the
-// gateway is up again. An error would count as a failure of the job, and after several failures the
-// cluster would give up on a job that is still running. A restarted gateway has lost the session,
-// so a new one is opened.
-Status follow(OpenGateway& gateway, const std::string& id, const Assignment& assignment) {
-  for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
-    const auto jobs = gateway.ok() ? (*gateway)->jobs()
-                                   : Result<std::vector<flink::FlinkJobStatus>>(gateway.status());
-    if (row_of(jobs.status().code()).retry != RetrySafety::kNo) {
-      if (auto again = open(assignment); again.ok()) {
-        gateway = std::move(again);
-      }
+  const uint64_t since = run_.id.empty() ? assignment_.submitted_at_ms : run_.key.submitted_at_ms;
+  for (const FlinkJobStatus& job : *jobs) {
+    const auto key = key_of(job);
+    if (!key || key->submitted_at_ms > assignment_.submitted_at_ms) {
       continue;
     }
-    RETURN_IF_ERROR(jobs);
-    const auto job = std::find_if(jobs->begin(), jobs->end(),
-                                  [&id](const flink::FlinkJobStatus& one) { return one.id == id; });
-    if (job == jobs->end()) {
-      return Status(Code::kNotFound, "Flink does not know the job " + id + " any more");
-    }
-    if (job->has_ended()) {
-      if (job->state != "FINISHED") {
-        return Status(Code::kInvalidArgument, "the job " + id + " is " + job->state +
-                                                  " in Flink. See Flink's logs for details");
-      }
-      return Status::success();
-    }
-    // Stop duplicates of the job. A worker that had the job earlier may still have submitted it to
-    // Flink after start() found no such job there.
-    for (const flink::FlinkJobStatus& other : *jobs) {
-      if (other.name == job->name && other.id != id && !other.has_ended()) {
-        RETURN_IF_ERROR((*gateway)->stop(other.id));
-      }
+    if (key->submitted_at_ms >= since && key->checkpoint == number_) {
+      RETURN_IF_ERROR(start_run(*key, job.id));
+    } else if (key->submitted_at_ms < since && !job.has_ended()) {
+      RETURN_IF_ERROR(flink_->cancel(job.id));
     }
   }
   return Status::success();
 }
 
-// Called after SIGTERM. Stops the Flink job if the user has cancelled, removed or resubmitted the
-// job. If the job has only moved to another worker, the Flink job keeps running.
-Status leave(Client& client, flink::FlinkGateway& gateway, const std::string& id,
-             const Assignment& assignment) {
-  const auto job = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
+Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
+  TableVersionGuard marks([this](const std::string&) { return Result<Client*>(&client_); },
+                          &assignment_);
+  const auto job = flink::translate(
+      {{assignment_.job, assignment_.script}}, assignment_.worker.pool + "/" + assignment_.job,
+      [&](const std::vector<kernel::Statement>& all) { return marks.open(all, run_.marks); });
+  RETURN_IF_ERROR(job);
+  if (!run_.path.empty() && job->fingerprint != run_.fingerprint) {
+    return Status(Code::kPreconditionFailed,
+                  "the state in Flink belongs to other queries or tables. Only the source of "
+                  "Python functions may change. Undo the change, or start the job over");
+  }
+  if (id.empty()) {
+    RETURN_IF_ERROR(marks.publish());
+    const auto submitted = submit(key, *job);
+    RETURN_IF_ERROR(submitted);
+    id = *submitted;
+  }
+  // Give each sink table a new version ("mark", see table_version_guard.h) to record that this job
+  // writes to it. The version is the submission time, which a restart does not change. This step
+  // comes last, so that the sinks do not count as written if Flink rejects the script.
+  for (const std::string& sink : job->sinks) {
+    marks.advance(sink, key.submitted_at_ms);
+  }
+  run_ = {.key = key,
+          .id = id,
+          .path = run_.path,
+          .fingerprint = job->fingerprint,
+          .marks = marks.save()};
+  status_ = {id, "", "CREATED"};
+  checkpoint_ = {};
+  metrics_ = {};
+  error_.clear();
+  const Status marked = marks.publish();
+  if (marked.code() == Code::kPreconditionFailed) {  // another job has started at the same time
+    RETURN_IF_ERROR(flink_->cancel(id));
+  }
+  RETURN_IF_ERROR(marked);
+  run_.marks = marks.save();
+  return record();
+}
+
+Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::TranslatedJob& job) {
+  using std::to_string;
+  if (job.has_python && assignment_.worker.python.empty()) {
+    return Status(Code::kPermissionDenied,
+                  "the job cannot run, because Python is not allowed here. To allow it, start the "
+                  "worker with: quorate stream worker --python python3");
+  }
+  if (run_.path.starts_with('<')) {  // Flink's placeholder for a checkpoint in memory
+    return Status(Code::kPreconditionFailed,
+                  "Flink has not kept the job's state. Set execution.checkpointing.dir in Flink, "
+                  "and start the job over");
+  }
+  const auto details = ask(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
+  RETURN_IF_ERROR(details);
+  const std::string delay = "restart-strategy.exponential-delay.";
+  flink::FlinkClient::Settings settings = {
+      {"pipeline.name", prefix_ + to_string(key.submitted_at_ms) + "." + to_string(key.checkpoint) +
+                            "." + to_string(key.parallel)},
+      {"parallelism.default", to_string(key.parallel)},
+      {"pipeline.max-parallelism", to_string(limits::kStreamParallelMax)},
+      {"execution.checkpointing.interval",
+       to_string(std::max(assignment_.interval_ms, kIntervalMillisMin)) + " ms"},
+      {"execution.checkpointing.externalized-checkpoint-retention", "RETAIN_ON_CANCELLATION"},
+      {"execution.checkpointing.num-retained", "1"},  // see record_forgotten_run()
+      // By default, Flink restarts a failing job forever.
+      {"restart-strategy.type", details->failures_max == 0 ? "none" : "exponential-delay"},
+      {delay + "attempts-before-reset-backoff", to_string(details->failures_max)},
+      {delay + "backoff-multiplier", "2"},
+      // Flink resets its failure count after this long without a failure. The time must exceed the
+      // five minutes for which a restarted job may wait for task slots.
+      {delay + "reset-backoff-threshold", "10 min"}};
+  settings.insert(job.settings.begin(), job.settings.end());
+  if (!runner_.state.empty()) {
+    settings["state.backend.type"] = runner_.state;
+    settings["execution.checkpointing.incremental"] = "true";
+  }
+  if (!run_.path.empty()) {
+    settings["execution.state-recovery.path"] = run_.path;
+  }
+  RETURN_IF_ERROR(check_assignment(client_, assignment_));
+  return flink_->submit(job.statements, settings);
+}
+
+// Returns when the run has ended, and its last state is recorded.
+Status FlinkAttempt::stop_run() {
+  while (!run_.id.empty() && !run_.has_ended) {
+    RETURN_IF_ERROR(connect_to_flink());
+    run_.was_stopped = true;
+    (void)flink_->stop(run_.id);  // it fails if the run has ended by itself
+    std::this_thread::sleep_for(kStatusPollInterval);
+    RETURN_IF_ERROR(poll());
+  }
+  return Status::success();
+}
+
+// Polls the run until it has ended or this process is told to stop. An outage of Flink's APIs is
+// not an error, because the cluster would then give up on a job that may still be running.
+Status FlinkAttempt::follow_run() {
+  for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
+    const Status polled = poll();
+    if (is_transient(polled)) {
+      continue;
+    }
+    RETURN_IF_ERROR(polled);
+    if (!run_.has_ended) {
+      continue;
+    }
+    if (run_.was_stopped) {
+      return Status(Code::kUnavailable, "the job was stopped in Flink, and will be resumed");
+    }
+    if (status_.state != "FINISHED") {
+      return Status(Code::kInvalidArgument, "the job is " + status_.state + " in Flink\n" + error_);
+    }
+    break;
+  }
+  return Status::success();
+}
+
+// Asks Flink about the run, and records any change.
+Status FlinkAttempt::poll() {
+  RETURN_IF_ERROR(connect_to_flink());
+  const auto jobs = flink_->jobs();
+  RETURN_IF_ERROR(jobs);
+  const auto job = std::ranges::find(*jobs, run_.id, &FlinkJobStatus::id);
+  if (job == jobs->end()) {
+    return record_forgotten_run();
+  }
+  // A worker that has lost the job may still have submitted a run.
+  for (const FlinkJobStatus& other : *jobs) {
+    const auto key = key_of(other);
+    if (key && other.id != run_.id && !other.has_ended() &&
+        std::tie(key->submitted_at_ms, key->checkpoint) <=
+            std::tie(run_.key.submitted_at_ms, run_.key.checkpoint) &&
+        check_assignment(client_, assignment_).ok()) {
+      RETURN_IF_ERROR(flink_->cancel(other.id));
+    }
+  }
+  status_ = *job;
+  const auto before = std::pair(checkpoint_.number, error_);
+  RETURN_IF_ERROR(read_progress());
+  if (checkpoint_.number != 0) {
+    run_.path = checkpoint_.path;
+    run_.has_checkpoint = true;
+  }
+  run_.has_ended = status_.has_ended();
+  run_.was_stopped |= checkpoint_.is_final_savepoint;
+  if (status_.state == "FINISHED" && !checkpoint_.is_final_savepoint) {
+    run_.path = run_.marks = "";  // Flink deletes the state of a job that has read all its input
+  }
+  if (!run_.has_ended && before == std::pair(checkpoint_.number, error_)) {
+    return Status::success();
+  }
+  return record();
+}
+
+Status FlinkAttempt::read_progress() {
+  if (status_.has_ended()) {
+    RETURN_IF_ERROR(flink_->wait_for_fresh_responses());
+  }
+  const auto checkpoint = flink_->last_checkpoint(run_.id);
+  RETURN_IF_ERROR(checkpoint);
+  const auto error = flink_->last_error(run_.id);
+  RETURN_IF_ERROR(error);
+  checkpoint_ = *checkpoint;
+  error_ = *error;
+  const auto now = std::chrono::steady_clock::now();
+  if (status_.state == "RUNNING" && now >= metrics_due_) {
+    metrics_due_ = now + kFlinkMetricsInterval;
+    if (const auto metrics = flink_->metrics(run_.id); metrics.ok()) {
+      metrics_ = *metrics;
+    }
+  }
+  return Status::success();
+}
+
+// The recorded checkpoint may not be the run's last one. Resuming from it is still safe: Flink has
+// then deleted it, and refuses to start. That does not hold for the state from which a run began.
+Status FlinkAttempt::record_forgotten_run() {
+  if (!run_.has_checkpoint) {
+    return Status(Code::kNotFound, "Flink does not know the job " + run_.id +
+                                       " any more, and none of its checkpoints was recorded. "
+                                       "Start the job over");
+  }
+  run_.has_ended = true;
+  status_ = {run_.id, "", "unknown"};
+  return record();
+}
+
+Status FlinkAttempt::record() {
+  const std::string state = verb::encoded(run_);
+  const std::string url = flink_->page_of(status_);
+  const std::string error = error_.empty() ? "" : "the last error in Flink: " + error_;
+  const auto took = Duration::millis(static_cast<int64_t>(checkpoint_.duration_ms));
+  const verbs::CommitCheckpoint commit = {
+      .worker = assignment_.worker.name,
+      .pool = assignment_.worker.pool,
+      .job = assignment_.job,
+      .token = Token(assignment_.token),
+      .number = number_ + 1,
+      .state = state,
+      .bytes = checkpoint_.bytes,
+      .rows = metrics_.rows,
+      .load = {.lag = metrics_.lag, .checkpoint_time = took, .skipped = metrics_.skipped},
+      .url = std::string_view(url).substr(0, limits::kStreamPlaceBytesMax),
+      .rate = metrics_.rows_per_second,
+      .last_error = std::string_view(error).substr(0, limits::kStreamErrorBytesMax)};
+  // The outcome must be known before the number is used for another record.
+  Status status = ask(client_, commit).wait().status();
+  while (is_transient(status)) {
+    std::this_thread::sleep_for(kStatusPollInterval);
+    status = ask(client_, commit).wait().status();
+  }
+  RETURN_IF_ERROR(status);
+  ++number_;
+  return Status::success();
+}
+
+// Stops the run if the user has cancelled, removed or resubmitted the job. If the job was rescaled
+// or has moved to another worker, the next attempt takes the run over.
+Status FlinkAttempt::leave() {
+  const auto job = ask(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
   if (!job.ok() && job.status().code() != Code::kNotFound) {
     return job.status();
   }
   const bool is_followed =
       job.ok() && is_active(job->job_status.state) &&
-      static_cast<uint64_t>(job->job_status.submitted_at.millis()) == assignment.submitted_at_ms;
-  if (!is_followed) {
-    RETURN_IF_ERROR(gateway.stop(id));
+      static_cast<uint64_t>(job->job_status.submitted_at.millis()) == assignment_.submitted_at_ms;
+  const auto deadline = std::chrono::steady_clock::now() + kFlinkStopTimeout;
+  while (!is_followed && is_transient(stop_run()) && std::chrono::steady_clock::now() < deadline) {
+    std::this_thread::sleep_for(kStatusPollInterval);
   }
   return Status(Code::kLeaseLost, "the job is no longer assigned to this worker");
 }
@@ -375,37 +422,10 @@ Status leave(Client& client, flink::FlinkGateway& gateway, const std::string& id
 }  // namespace
 
 Status follow_in_flink(Client& client, const Assignment& assignment) {
-  if (!assignment.runner.starts_with(kFlink)) {
-    return Status(Code::kInvalidArgument,
-                  "there is no runner '" + assignment.runner + "'; use flink=URL");
-  }
+  const auto runner = flink::RunnerOptions::parse(assignment.runner);
+  RETURN_IF_ERROR(runner);
   std::signal(SIGTERM, [](int) { is_unwanted = true; });
-  OpenGateway gateway = open(assignment);
-  // Flink keeps the job's state, so our checkpoint is only the text "FLINK_ID NAME". Use that ID
-  // only if NAME is this job's name, because a user can submit a job with the checkpoint of another
-  // job.
-  const std::string owner = " " + name_of(assignment);
-  Result<std::string> id = assignment.state;
-  if (id->ends_with(owner)) {
-    id->resize(id->size() - owner.size());
-  } else {
-    RETURN_IF_ERROR(gateway);
-    id = start(client, **gateway, assignment);
-    RETURN_IF_ERROR(id);
-    const Status report_status =
-        cluster_checkpoints(client, assignment)
-            ->complete({.name = {.number = assignment.number + 1}, .bytes = *id + owner});
-    is_unwanted = is_unwanted || report_status.code() == Code::kLeaseLost;
-    if (!is_unwanted) {
-      RETURN_IF_ERROR(report_status);
-    }
-  }
-  const Status status = follow(gateway, *id, assignment);
-  if (!is_unwanted) {
-    return status;
-  }
-  RETURN_IF_ERROR(gateway);
-  return leave(client, **gateway, *id, assignment);
+  return FlinkAttempt(client, assignment, *runner).run();
 }
 
 }  // namespace quorate::stream

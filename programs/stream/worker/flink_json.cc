@@ -23,6 +23,16 @@ std::string piece_pattern(int depth = kJsonDepthMax) {
          (depth == 0 ? ")" : R"(|[\[{])" + piece_pattern(depth - 1) + R"(*+[\]}]))");
 }
 
+std::string unicode_escape_pattern(unsigned code) {
+  if (code > 0xffff) {  // a surrogate pair
+    return unicode_escape_pattern(0xd7c0 + (code >> 10)) +
+           unicode_escape_pattern(0xdc00 + (code & 0x3ff));
+  }
+  char text[32];
+  (void)std::snprintf(text, sizeof(text), R"(\\u(?i:%04x))", code);
+  return text;
+}
+
 // Returns a regular expression for a JSON key and its colon. Many JSON writers escape characters
 // other than letters and digits, so the pattern accepts those characters both literally and
 // escaped.
@@ -45,23 +55,63 @@ std::string key_pattern(const std::string& key) {
       escape = R"(\\?)";
     }
     char text[64];
-    (void)std::snprintf(text, sizeof(text), R"((?:%s\x{%x}|\\u(?i:%04x)))", escape, code, code);
-    pattern += text;
+    (void)std::snprintf(text, sizeof(text), R"((?:%s\x{%x}|)", escape, code);
+    pattern += text + unicode_escape_pattern(code) + ")";
   }
   return pattern + R"("\s*:)";
 }
 
-// Returns the two arguments for one of Flink's REGEXP functions: the message column and a pattern.
-// The pattern skips to the field at `path`, and matches its value with the regular expression
-// `value`.
-std::string match_arguments(const JsonPath& path, const std::string& value) {
-  std::string pattern = R"(^\s*)";
-  for (const std::string& key : path) {
-    pattern += R"(\{(?:(?!)" + key_pattern(key) + ")" + piece_pattern() + ")*+" + key_pattern(key) +
-               R"(\s*+(?:null|)";
+// Returns a regular expression that skips pieces until `stop` matches or the object ends.
+std::string skip_until(const std::string& stop) {
+  return "(?:(?!" + stop + ")" + piece_pattern() + ")*+";
+}
+
+// Returns the two arguments for one of Flink's REGEXP functions: the column of `path`, and a
+// pattern that applies `object` to the outermost object.
+std::string regexp_arguments(const JsonPath& path, const std::string& object) {
+  std::string pattern = R"(^\s*+)";
+  if (path.may_have_schema) {
+    pattern +=
+        R"((?:\{\s*+"schema"\s*+:\s*+)" + piece_pattern() + R"([\s,]*+"payload"\s*+:\s*+)?+)";
   }
-  return kMessageColumn +
-         (", " + kernel::flink_string(pattern + value + std::string(path.size(), ')')));
+  return path.column + ", " + kernel::flink_string(pattern + object);
+}
+
+// The pattern skips to the field at `path`, and matches its value with the expression `value`.
+std::string match_arguments(const JsonPath& path, const std::string& value) {
+  std::string pattern;
+  for (const std::string& key : path.keys) {
+    pattern += R"(\{)" + skip_until(key_pattern(key)) + key_pattern(key) + R"(\s*+(?:null|)";
+  }
+  return regexp_arguments(path, pattern + value + std::string(path.keys.size(), ')'));
+}
+
+// The pattern matches if the field at `path` is certainly missing: an object on the path ends
+// without the key in any case, and without a key that has an escaped letter, digit or underscore.
+std::string absence_arguments(const JsonPath& path) {
+  const std::string escaped = R"re("(?=[^"]*\\u00(?:3\d|[46][1-9a-f]|[57][\da]|5f))[^"]*+"\s*:)re";
+  std::string pattern;
+  for (const std::string& key : path.keys) {
+    pattern += R"(\{)" + skip_until("(?i:" + key_pattern(key) + "|" + escaped + ")") + R"((?:\}|)" +
+               key_pattern(key) + R"(\s*+)";
+  }
+  return regexp_arguments(path, pattern + "(?!)" + std::string(path.keys.size(), ')'));
+}
+
+// Returns SQL that decodes the escapes \/ and \uXXXX in a JSON text, and keeps the others. It turns
+// the text into one JSON string for Flink to decode, in which the other escapes are escaped again.
+std::string without_needless_escapes(std::string json) {
+  const auto replace = [&json](const std::string& from, const std::string& to) {
+    json = "REPLACE(" + json + ", '" + from + "', '" + to + "')";
+  };
+  const std::string backslash = R"(\u005c)";
+  replace(R"(\\)", backslash + backslash);
+  replace(R"(\u0022)", R"(\")");
+  for (const char letter : std::string_view("\"bfnrt")) {
+    replace({'\\', letter}, backslash + letter);
+  }
+  replace("\"", R"(\")");
+  return R"(JSON_VALUE('"' || )" + json + R"( || '"', '$'))";
 }
 
 std::string fail_unless(const std::string& condition, const std::string& error) {
@@ -96,29 +146,29 @@ std::string json_field(const JsonPath& path, const std::string& type) {
 }
 
 // Returns SQL that converts a JSON value to the same VARCHAR as Quorate's own engine. That engine
-// parses an object or array and prints it again, whereas this SQL only removes the whitespace. The
-// results could differ for some numbers and escape sequences, so the SQL fails the job on those.
+// parses an object or array and prints it again. This SQL removes whitespace, trailing zeros and
+// needless escapes instead. It fails the job on the values for which the results could differ.
 std::string json_to_varchar(const std::string& json) {
-  const std::string string = R"("(?:[^"\\]++|\\[^u/])*+")";
-  const std::string number =
-      R"((?:0|-?[1-9]\d*|-?(?![\d.]{17}|0[.]000)\d{1,7}[.](?:0|\d*[1-9]))(?![\d.eE]))";
+  const std::string string = R"("(?:[^"\\]++|\\(?!u00(?:[01]|5[cC])).)*+")";
+  const std::string number = R"((?:0|-?[1-9]\d*|-?(?![\d.]{17}|0[.]0{6})\d++[.]\d++)(?![\d.eE]))";
+  const std::string compact = "ARRAY_JOIN(REGEXP_EXTRACT_ALL(" + json + ", '(" + kStringPattern +
+                              R"(|[.]\d+?(?=0*+\D)|[^".\s]++)0*+', 1), ''))";
   return "CASE WHEN REGEXP(" + json + ", '^\"') THEN JSON_VALUE(" + json + ", '$') WHEN REGEXP(" +
          json + R"(, '^[\[{](?!(?:[^-"\d]++|)" + string + "|" + number + ")++$)') THEN " +
          kernel::flink_error(
              "Flink cannot read this JSON value as VARCHAR, because it has a number or escape "
              "sequence that the built-in engine might format differently",
              json, "STRING") +
-         " ELSE ARRAY_JOIN(REGEXP_EXTRACT_ALL(" + json + ", '" + kStringPattern +
-         R"(|[^"\s]++', 0), '') END)";
+         " ELSE " + without_needless_escapes(compact) + " END";
 }
 
 std::string UsedMessageFields::add(const JsonPath& path, const std::string& type) {
-  // A missing field fails the job instead of becoming NULL. The message might have the field with
-  // different capitalization, which Quorate's own engine would accept but this pattern does not.
-  checks_ += fail_unless("REGEXP(" + match_arguments(path, "") + ")",
-                         "a field is missing from the JSON message, or cannot be found because an "
-                         "earlier value is nested too deeply. Field name: " +
-                             path.front() + (path.size() > 1 ? "." + path.back() : ""));
+  // Quorate's own engine reads a field in any case, so such a field must not become NULL.
+  checks_ += fail_unless(
+      "REGEXP(" + match_arguments(path, "") + ") OR REGEXP(" + absence_arguments(path) + ")",
+      "the JSON message spells a field in another case, is nested too deeply, or is not an "
+      "object. Field name: " +
+          path.keys.front() + (path.keys.size() > 1 ? "." + path.keys.back() : ""));
   if (count_ != 0) {
     values_ += ", ";
   }
@@ -130,15 +180,21 @@ std::string UsedMessageFields::add(const JsonPath& path, const std::string& type
 // an UNNEST of a one-element array, which acts as an optimization barrier. Without the barrier,
 // Flink could apply a query's filter before the checks, and would extract a field again for each
 // use.
-std::string UsedMessageFields::from_clause(const std::string& source) const {
+std::string UsedMessageFields::from_clause(const std::string& source, bool avoids_unnest) const {
   const std::string message = kMessageColumn;
-  return " FROM (SELECT * FROM " + kernel::flink_name(source) + " WHERE " + kHasMessage +
-         ") AS m CROSS JOIN UNNEST(ARRAY[CASE" +
-         fail_unless("ENCODE(" + message + ", 'UTF-8') = CAST(" + message + " AS BYTES) AND " +
-                         count_keys(message) + " = " +
-                         count_keys("JSON_QUERY(" + message + ", 'lax $')"),
-                     "the message is not valid JSON, or has a duplicate key") +
-         checks_ + " ELSE ARRAY[" + values_ + "] END]) AS f(`$fields`)";
+  const std::string fields = "CASE" +
+                             fail_unless("ENCODE(" + message + ", 'UTF-8') = CAST(" + message +
+                                             " AS BYTES) AND " + count_keys(message) + " = " +
+                                             count_keys("JSON_QUERY(" + message + ", 'lax $')"),
+                                         "the message is not valid JSON, or has a duplicate key") +
+                             checks_ + " ELSE ARRAY[" + values_ + "] END";
+  const std::string messages = " FROM " + kernel::flink_name(source) + " WHERE " + kHasMessage;
+  if (avoids_unnest) {
+    return " FROM (SELECT *, " + fields + " AS `$array`" + messages +
+           ") AS m CROSS JOIN LATERAL TABLE(same_array(`$array`)) AS f(`$fields`)";
+  }
+  return " FROM (SELECT *" + messages + ") AS m CROSS JOIN UNNEST(ARRAY[" + fields +
+         "]) AS f(`$fields`)";
 }
 
 }  // namespace quorate::stream::flink

@@ -17,8 +17,12 @@ inline constexpr const char* kMessageColumn = "`$message`";
 // A SQL condition that filters out tombstones and blank lines.
 inline constexpr const char* kHasMessage = R"(REGEXP(`$message`, '\S'))";
 
-// The keys that lead to a field, starting with the key in the outermost object.
-using JsonPath = std::vector<std::string>;
+struct JsonPath {
+  std::vector<std::string> keys;  // starting with the key in the outermost object
+  // If true, the object may be wrapped as Kafka Connect does: {"schema": ..., "payload": OBJECT}.
+  bool may_have_schema = false;
+  std::string column = kMessageColumn;
+};
 
 // Returns a SQL expression that extracts the JSON text of a field. `type` is the SQL type of the
 // target column. A JSON string keeps its quotes only if `type` is VARCHAR. The expression yields
@@ -35,15 +39,17 @@ class UsedMessageFields {
   [[nodiscard]] std::string add(const JsonPath& path, const std::string& type);
 
   // Returns the FROM clause that the expressions from add() refer to. The clause fails the job if a
-  // message is invalid, has a duplicate key or lacks a field, before any other operator sees the
-  // row.
+  // message is invalid, has a duplicate key, or has a field only in another case, before any other
+  // operator sees the row.
+  // With `avoids_unnest`, it calls the Python function same_array (kernel/flink_python.h).
   // REQUIRES: add() was called.
-  [[nodiscard]] std::string from_clause(const std::string& source) const;
+  [[nodiscard]] std::string from_clause(const std::string& source,
+                                        bool avoids_unnest = false) const;
 
  private:
   size_t count_ = 0;
   std::string values_;  // the elements of an ARRAY
-  std::string checks_;  // branches of a CASE, one for each field that may be missing
+  std::string checks_;  // branches of a CASE, one for each field
 };
 
 }  // namespace quorate::stream::flink

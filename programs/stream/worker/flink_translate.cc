@@ -7,11 +7,13 @@
 #include <set>
 #include <sstream>
 
+#include "base/crc.h"
 #include "base/text.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
 #include "programs/stream/kafka/client.h"
 #include "programs/stream/kernel/flink_text.h"
+#include "programs/stream/python/process.h"
 #include "programs/stream/worker/flink_json.h"
 
 namespace quorate::stream::flink {
@@ -59,6 +61,7 @@ Result<Properties> client_settings(const kernel::ConnectorTable& table, bool rea
                                     {"sasl.mechanism", "sasl.mechanism"},
                                     {"sasl.username", ""},
                                     {"sasl.password", ""},
+                                    {"socket.nagle.disable", ""},  // Java always disables it
                                     {"compression.type", "compression.type"},
                                     {"linger.ms", "linger.ms"},
                                     {"ssl.ca.pem", "ssl.truststore.certificates"},
@@ -114,9 +117,6 @@ Status check_table(const kernel::ConnectorTable& table) {
       {"format", {"json", "debezium"}},
       {"timestamps", {"zoned", "ms", "s"}}};
   const std::string of_table = " of table " + table.name;
-  if (table.is_view) {
-    return unsupported("a materialized view without a connector. Use an ordinary view");
-  }
   for (const auto& [name, values] : kValues) {
     if (table.options.contains(name) && !values.contains(option(table, name))) {
       return unsupported(name + " = '" + option(table, name) + "'" + of_table);
@@ -180,19 +180,26 @@ std::string micros_in_field(const kernel::ConnectorTable& table, const std::stri
          (timestamps_of(table) == "s" ? "1000000" : "1000") + ", 0) AS BIGINT)";
 }
 
-// Returns SQL that converts a timestamp field to a string that Flink can cast to TIMESTAMP.
+// Returns SQL that converts a timestamp field to a TIMESTAMP in UTC.
 std::string time_in_field(const kernel::ConnectorTable& table, const std::string& field) {
   if (timestamps_of(table) == "zoned") {
+    const std::string zone = R"((?<=:\d\d|[.]\d{1,9})[-+]\d\d(?::?[0-5]\d)?$)";
+    // The offset -05:30 becomes the number -530.
+    const std::string offset = "IFNULL(CAST(RPAD(REPLACE(REGEXP_EXTRACT_ALL(" + field + ", '" +
+                               zone + "', 0)[1], ':', ''), 5, '0') AS INT), 0)";
     // Validate the date separately, because Flink's cast to TIMESTAMP would silently turn February
     // 30 into the last day of February.
-    return "CASE WHEN TRY_CAST(SUBSTR(" + field +
+    return "CAST(CASE WHEN TRY_CAST(SUBSTR(" + field +
            ", 1, 10) AS DATE) IS NULL THEN 'invalid date: ' || " + field +
-           " ELSE REGEXP_REPLACE(REPLACE(" + field + ", 'T', ' '), '(Z|[+]00(:00)?)$', '') END";
+           " ELSE REGEXP_REPLACE(REPLACE(" + field + ", 'T', ' '), 'Z$|" + zone +
+           "', '') END AS TIMESTAMP(6)) - INTERVAL '1' MINUTE * (" + offset + " / 100 * 60 + MOD(" +
+           offset + ", 100))";
   }
   const std::string micros = micros_in_field(table, field);
-  return "DATE_FORMAT(" + kernel::flink_time_of("CAST(FLOOR(" + micros + " * 0.001) AS BIGINT)") +
+  return "CAST(DATE_FORMAT(" +
+         kernel::flink_time_of("CAST(FLOOR(" + micros + " * 0.001) AS BIGINT)") +
          ", 'uuuu-MM-dd HH:mm:ss.SSS') || LPAD(CAST(MOD(MOD(" + micros +
-         ", 1000) + 1000, 1000) AS STRING), 3, '0')";
+         ", 1000) + 1000, 1000) AS STRING), 3, '0') AS TIMESTAMP(6))";
 }
 
 std::string value_name(const kernel::ColumnSpec& column) {
@@ -237,30 +244,25 @@ constexpr const char* kPositionColumns =
 std::string add_tombstones(const kernel::ConnectorTable& table, const std::string& rows,
                            Properties options, std::vector<std::string>& statements) {
   options.erase("format");
-  options.insert({{"key.format", "json"},
-                  {"key.json.ignore-parse-errors", "true"},
+  options.insert({{"key.format", "raw"},
+                  {"key.fields", "$key"},
                   {"value.format", "raw"},
                   {"value.fields-include", "EXCEPT_KEY"}});
-  std::string definitions;
   std::string values;
   std::string matches;
   for (const std::string& name : table.key) {
     const kernel::ColumnSpec& column =
         *std::ranges::find(table.columns, name, &kernel::ColumnSpec::name);
-    options["key.fields"] += (definitions.empty() ? "" : ";") + name;
-    definitions += ", " + flink_name(name) + " STRING";
-    values += ", CASE WHEN " + flink_name(name) + " IS NULL THEN " +
+    const std::string field = json_field({{name}, true, "`$key`"}, column.type);
+    values += ", CASE WHEN " + field + " IS NULL THEN " +
               kernel::flink_error("the key of a tombstone lacks " + name + " at the offset",
                                   "`$offset`", kernel::flink_type(column.type)) +
-              " ELSE " +
-              (column.type == "VARCHAR" ? flink_name(name)
-                                        : parsed_field(table, column, flink_name(name))) +
-              " END AS " + value_name(column);
+              " ELSE " + parsed_field(table, column, field) + " END AS " + value_name(column);
     matches += " AND t." + value_name(column) + " = r." + value_name(column);
   }
   const std::string source = table.name + "$tombstones";
   statements.push_back(
-      create_table(source, definitions + kMessageDefinition + kPositionColumns, options));
+      create_table(source, ", `$key` STRING" + kMessageDefinition + kPositionColumns, options));
   return "SELECT r.* FROM (" + rows + ") AS r LEFT JOIN (SELECT `$partition`, `$offset`" + values +
          " FROM " + flink_name(source) +
          " WHERE `$message` IS NULL OR `$message` = '') AS t ON t.`$partition` = r.`$partition` "
@@ -270,25 +272,25 @@ std::string add_tombstones(const kernel::ConnectorTable& table, const std::strin
 
 // Returns the statements that define a changelog table: a source of Debezium events, and a view
 // with the last row of each key. The events are parsed in SQL, because Flink's built-in Debezium
-// format reads a missing field as NULL, rounds decimals, and keeps the old row if an update changes
-// the key.
+// format reads a field in another case as NULL, rounds decimals, and keeps the old row if an update
+// changes the key.
 std::vector<std::string> changing_source(const kernel::ConnectorTable& table,
                                          const std::vector<kernel::ColumnSpec>& columns,
                                          const Properties& options) {
   UsedMessageFields fields;
-  const std::string op = fields.add({"op"}, "ENUM");
+  const std::string op = fields.add({{"op"}, true}, "ENUM");
   std::string values = is_in_kafka(table) ? ", `$partition`, `$offset`" : "";
   std::string keys;
   std::string changes_key = "FALSE";
   std::string is_complete = "TRUE";
   std::string has_old_key = "TRUE";
   for (const kernel::ColumnSpec& column : columns) {
-    std::string field = fields.add({"after", column.name}, column.type);
+    std::string field = fields.add({{"after", column.name}, true}, column.type);
     if (column.type == "VARCHAR") {
       is_complete += " AND " + field + " IS DISTINCT FROM '\"__debezium_unavailable_value\"'";
     }
     if (std::ranges::count(table.key, column.name) > 0) {
-      const std::string old = fields.add({"before", column.name}, column.type);
+      const std::string old = fields.add({{"before", column.name}, true}, column.type);
       has_old_key += " AND " + old + " IS NOT NULL";
       keys += ", " + value_name(column);
       changes_key += " OR " + old + " <> " + field;
@@ -326,7 +328,8 @@ std::vector<std::string> changing_source(const kernel::ConnectorTable& table,
 //
 // An event time before 1970 fails the job. Without this check, Flink operators that start with a
 // watermark of 0 would silently drop the row.
-Result<std::string> watermark_of(const kernel::ConnectorTable& table, bool has_session) {
+Result<std::string> watermark_of(const kernel::ConnectorTable& table,
+                                 const kernel::FlinkQuery& all) {
   if (!table.delay || *table.delay % kernel::kFlinkTimeUnit != 0) {
     return unsupported("the watermark of table " + table.name +
                        ", which must be a column minus a constant number of milliseconds");
@@ -334,7 +337,7 @@ Result<std::string> watermark_of(const kernel::ConnectorTable& table, bool has_s
   const std::string time = flink_name(kernel::kFlinkRowtime);
   // Use `field` as few times as possible below. Extracting a JSON field is costly, and Flink
   // evaluates the whole event time expression again wherever the event time is used.
-  const std::string field = json_field({table.event_time}, "TIMESTAMP");
+  const std::string field = json_field({{table.event_time}}, "TIMESTAMP");
   std::string value;
   if (timestamps_of(table) == "zoned") {
     value = time_in_field(table, field);
@@ -342,8 +345,10 @@ Result<std::string> watermark_of(const kernel::ConnectorTable& table, bool has_s
     value =
         "TO_TIMESTAMP_LTZ(CAST(FLOOR(" + micros_in_field(table, field) + " * 0.001) AS BIGINT), 3)";
   }
-  // A blank line is dropped later, but needs a valid time that does not advance the watermark.
-  return ", " + time + " AS CASE WHEN " + kHasMessage + " THEN CAST(" + value +
+  // A blank line is dropped later, and so is a row without a time if it reaches a window. Both need
+  // a valid rowtime that does not advance the watermark.
+  const std::string has_time = all.needs_event_time ? kHasMessage : field + " IS NOT NULL";
+  return ", " + time + " AS CASE WHEN " + has_time + " THEN CAST(" + value +
          " AS TIMESTAMP(3)) ELSE TIMESTAMP '1970-01-01 00:00:00.001' END, WATERMARK FOR " + time +
          " AS CASE WHEN (" + time + " > TIMESTAMP '1970-01-01 00:00:00') IS NOT TRUE THEN " +
          kernel::flink_error(
@@ -352,7 +357,7 @@ Result<std::string> watermark_of(const kernel::ConnectorTable& table, bool has_s
          " WHEN " + time + " <= LOCALTIMESTAMP + " +
          flink_interval(*table.delay + (table.ahead > 0 ? table.ahead : kDefaultAhead)) + " THEN " +
          time + " - " +
-         flink_interval(*table.delay + (has_session ? 2 : 1) * kernel::kFlinkTimeUnit) + " END";
+         flink_interval(*table.delay + (all.has_session ? 2 : 1) * kernel::kFlinkTimeUnit) + " END";
 }
 
 // Returns the columns of a source that the translated queries need. The result has at least one
@@ -394,20 +399,24 @@ Result<Properties> reader_of(const kernel::ConnectorTable& table, const std::str
 
 Result<std::vector<std::string>> source_of(const kernel::ConnectorTable& table,
                                            const std::string& job, const std::string& queries,
-                                           bool has_session) {
+                                           const kernel::FlinkQuery& all) {
   auto options = reader_of(table, job);
   RETURN_IF_ERROR(options);
   (*options)["format"] = "raw";
   const auto columns = needed_columns(table, queries);
   RETURN_IF_ERROR(columns);
   const bool has_time = !table.event_time.empty() && !table.is_changing;
-  const auto watermark =
-      has_time ? watermark_of(table, has_session) : Result<std::string>(std::string());
+  const auto watermark = has_time ? watermark_of(table, all) : Result<std::string>(std::string());
   RETURN_IF_ERROR(watermark);
   if (is_in_kafka(table) && has_time) {
     const std::string idle = option(table, "idle");
     (*options)["scan.watermark.idle-timeout"] =
         idle == "0" ? "1 ms" : (idle.empty() ? "5" : idle) + " s";
+  }
+  const bool has_python_view = all.functions.contains("same_array");
+  if (table.is_changing && has_python_view) {
+    return unsupported(
+        "a Debezium source in a job that shares a Python step among several readers");
   }
   if (table.is_changing) {
     return changing_source(table, *columns, *options);
@@ -418,13 +427,13 @@ Result<std::vector<std::string>> source_of(const kernel::ConnectorTable& table,
     values = ", " + flink_name(kernel::kFlinkRowtime);
   }
   for (const kernel::ColumnSpec& column : *columns) {
-    values += ", " + parsed_field(table, column, fields.add({column.name}, column.type)) + " AS " +
-              value_name(column);
+    values += ", " + parsed_field(table, column, fields.add({{column.name}}, column.type)) +
+              " AS " + value_name(column);
   }
   const std::string messages = table.name + "$messages";
   return std::vector{create_table(messages, kMessageDefinition + *watermark, *options),
                      "CREATE TEMPORARY VIEW " + flink_name(table.name) + " AS SELECT " +
-                         values.substr(2) + fields.from_clause(messages)};
+                         values.substr(2) + fields.from_clause(messages, has_python_view)};
 }
 
 // Adds the options that make Flink write Kafka message keys in the same format as Quorate's own
@@ -475,6 +484,9 @@ Result<FlinkSink> sink_of(const kernel::ConnectorTable& table, bool is_updating,
   RETURN_IF_ERROR(key);
   std::string columns;
   for (const kernel::ColumnSpec& column : table.columns) {
+    if (kernel::flink_type(column.type).empty()) {
+      return unsupported("the type " + column.type + " in a sink");
+    }
     columns += ", " + flink_name(column.name) + " " + kernel::flink_type(column.type);
   }
   if (!is_in_kafka(table)) {
@@ -522,6 +534,19 @@ std::string insert_of(const kernel::Statement& query, size_t columns, bool is_ch
          flink.select + "))";
 }
 
+// Returns the definition of a materialized view, which other queries read like a source.
+std::string view_of(const kernel::ConnectorTable& view, const kernel::FlinkQuery& query) {
+  std::string columns;
+  for (size_t i = 0; i + (view.is_changing ? 1 : 0) < view.columns.size(); ++i) {
+    columns += ", " + value_name(view.columns[i]);
+  }
+  if (query.event_time) {
+    columns += ", " + flink_name(kernel::kFlinkRowtime);
+  }
+  return "CREATE TEMPORARY VIEW " + flink_name(view.name) + " (" + columns.substr(2) + ") AS " +
+         query.select;
+}
+
 // The statements for one job.
 class FlinkTranslation {
  public:
@@ -530,7 +555,7 @@ class FlinkTranslation {
   Status add(const kernel::Statement& statement) {
     using enum kernel::Statement::Kind;
     switch (statement.kind) {
-      case kFunction: return unsupported("a function in Python");
+      case kFunction: functions_.push_back(&statement.function); return Status::success();
       case kExplain: return unsupported("EXPLAIN");
       case kQuery: return add_query(statement);
       case kTable:
@@ -540,23 +565,62 @@ class FlinkTranslation {
     }
   }
 
-  Result<std::vector<std::string>> finish() {
+  Result<TranslatedJob> finish() {
     if (inserts_.empty()) {
       return Status(Code::kInvalidArgument, "the script has no INSERT INTO, so there is no job");
     }
-    for (const std::string& name : sources_) {
-      const auto source = source_of(*tables_.at(name), job_, inserts_, all_.has_session);
-      RETURN_IF_ERROR(source);
-      statements_.insert(statements_.end(), source->begin(), source->end());
+    if (functions_.empty() && !all_.functions.empty()) {
+      return unsupported("unnest() of a computed list in a materialized view without a connector");
     }
+    add_functions();
+    std::string queries = inserts_;
+    for (const std::string& view : views_) {
+      queries += view;
+    }
+    std::vector<std::string>& statements = result_.statements;
+    for (const std::string& name : sources_) {
+      const auto source = source_of(*tables_.at(name), job_, queries, all_);
+      RETURN_IF_ERROR(source);
+      statements.insert(statements.end(), source->begin(), source->end());
+    }
+    statements.insert(statements.end(), views_.begin(), views_.end());
+    statements.push_back("EXECUTE STATEMENT SET BEGIN\n" + inserts_ + "END");
     RETURN_IF_ERROR(add_state_ttl());
-    statements_.push_back(setting("table.exec.sink.require-on-conflict", "false"));
-    statements_.push_back("EXECUTE STATEMENT SET BEGIN\n" + inserts_ + "END");
-    return statements_;
+    result_.settings.insert(
+        {{"table.local-time-zone", "UTC"}, {"table.exec.sink.require-on-conflict", "false"}});
+    result_.fingerprint = crc32c(queries);
+    for (const auto& [name, table] : tables_) {
+      result_.fingerprint =
+          crc32c(option(*table, "topic") + option(*table, "path"), result_.fingerprint);
+    }
+    return result_;
   }
 
  private:
   Status add_query(const kernel::Statement& query) {
+    const kernel::FlinkQuery& flink = query.plan.flink;
+    for (const kernel::PlanNode& node : query.plan.nodes) {
+      if (node.kind == kernel::PlanNode::Kind::kSource && !tables_.at(node.table)->is_view) {
+        sources_.insert(node.table);
+      }
+    }
+    all_.has_session |= flink.has_session;
+    all_.needs_event_time |= flink.needs_event_time;
+    all_.has_permanent_state |= flink.has_permanent_state;
+    all_.functions.insert(flink.functions.begin(), flink.functions.end());
+    all_.window_delay = std::max(all_.window_delay, views_delay_ + flink.window_delay);
+    if (!query.plan.is_view) {
+      return add_insert(query);
+    }
+    if (!flink.functions.empty()) {
+      all_.functions.insert("same_array");
+    }
+    views_.push_back(view_of(*tables_.at(query.target), flink));
+    views_delay_ += flink.window_delay;
+    return Status::success();
+  }
+
+  Status add_insert(const kernel::Statement& query) {
     const kernel::FlinkQuery& flink = query.plan.flink;
     const bool is_updating = query.plan.is_updating();
     if (flink.is_updating && !is_updating) {
@@ -567,23 +631,39 @@ class FlinkTranslation {
     const kernel::ConnectorTable& table = *tables_.at(query.target);
     const auto sink = sink_of(table, is_updating, job_);
     RETURN_IF_ERROR(sink);
-    if (sinks_.insert(table.name).second) {
-      statements_.push_back(sink->definition);
+    if (result_.sinks.insert(table.name).second) {
+      result_.statements.push_back(sink->definition);
     } else if (is_in_kafka(table) && option(table, "delivery") != "at_least_once") {
       return unsupported(
           "two queries that write to the same topic with exactly-once delivery. Combine them with "
           "UNION ALL");
     }
     inserts_ += insert_of(query, table.columns.size(), sink->is_changelog) + ";\n";
-    for (const kernel::PlanNode& node : query.plan.nodes) {
-      if (node.kind == kernel::PlanNode::Kind::kSource) {
-        sources_.insert(node.table);
-      }
+    // The ids of operators depend on how Flink chains them. For a file sink, that changes with the
+    // parallelism, so a rescaled job would not find its state.
+    if (!is_in_kafka(table)) {
+      result_.settings["pipeline.operator-chaining.enabled"] = "false";
     }
-    all_.has_session |= flink.has_session;
-    all_.has_permanent_state |= flink.has_permanent_state;
-    all_.window_delay = std::max(all_.window_delay, flink.window_delay);
     return Status::success();
+  }
+
+  // The source of the functions travels in the job's parameters, from which the module
+  // quorate.flink of the Python client loads it.
+  void add_functions() {
+    result_.has_python = !functions_.empty();
+    if (!result_.has_python) {
+      return;
+    }
+    for (const std::string& name : all_.functions) {
+      result_.statements.push_back("CREATE TEMPORARY SYSTEM FUNCTION " + flink_name(name) + " AS " +
+                                   flink_string("quorate.flink." + name) + " LANGUAGE PYTHON");
+    }
+    std::string parameters = "quorate.program:" + base64_encode(kFunctionProgram);
+    for (const kernel::PythonFunction* const function : functions_) {
+      parameters +=
+          ",quorate.function." + function->name + ":" + base64_encode(description_of(*function));
+    }
+    result_.settings["pipeline.global-job-parameters"] = parameters;
   }
 
   // Flink has one TTL for all state of a job.
@@ -603,26 +683,26 @@ class FlinkTranslation {
           "the option state_ttl in a job with a step that must not expire, such as a total without "
           "a key, or an inner join without the option keep");
     }
-    statements_.push_back(
-        setting("table.exec.state.ttl",
-                std::to_string((*ttls.rbegin() + all_.window_delay + 999) / 1'000) + " ms"));
+    result_.settings["table.exec.state.ttl"] =
+        std::to_string((*ttls.rbegin() + all_.window_delay + 999) / 1'000) + " ms";
     return Status::success();
   }
 
   const std::string job_;
   std::map<std::string, const kernel::ConnectorTable*> tables_;
   std::set<std::string> sources_;
-  std::set<std::string> sinks_;
-  kernel::FlinkQuery all_;  // the properties of all queries together
+  std::vector<const kernel::PythonFunction*> functions_;
+  std::vector<std::string> views_;
+  kernel::Time views_delay_ = 0;  // the time by which all views together can delay a row
+  kernel::FlinkQuery all_;        // the properties of all queries together
   std::string inserts_;
-  std::vector<std::string> statements_;
+  TranslatedJob result_;
 };
 
 }  // namespace
 
-Result<std::vector<std::string>> translate(const std::vector<SqlScript>& scripts,
-                                           const std::string& job,
-                                           const InspectJobCallback& inspect) {
+Result<TranslatedJob> translate(const std::vector<SqlScript>& scripts, const std::string& job,
+                                const InspectJobCallback& inspect) {
   auto engine = kernel::Engine::open();
   RETURN_IF_ERROR(engine);
   kernel::Engine& checker = **engine;
@@ -646,10 +726,6 @@ Result<std::vector<std::string>> translate(const std::vector<SqlScript>& scripts
     RETURN_IF_ERROR(inspect((*made)->statements()));
   }
   return translation.finish();
-}
-
-std::string setting(const std::string& name, const std::string& value) {
-  return "SET " + flink_string(name) + " = " + flink_string(value);
 }
 
 }  // namespace quorate::stream::flink

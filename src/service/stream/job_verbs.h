@@ -82,7 +82,9 @@ struct Submit {
 
   static constexpr Rule kRunner = {
       .max = limits::kStreamPlaceBytesMax,
-      .text = "Run and monitor the job in Apache Flink. Use flink=URL, with its SQL gateway's URL.",
+      .text =
+          "Run and monitor the job in Apache Flink. Use flink=URL, with its SQL gateway's URL. "
+          "Append ,state=rocksdb to keep the state on disk.",
       .example = R"("flink=http://flink:8083")"};
 
   static constexpr Rule kHeld = {

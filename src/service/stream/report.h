@@ -70,10 +70,12 @@ struct JobReport {
   std::vector<StepReport> steps = {};
   std::vector<PartitionLag> partitions = {};        // the slowest first
   std::vector<CheckpointSummary> checkpoints = {};  // the newest last
+  std::string_view url = {};                        // the job's page in Flink, if it runs there
   static void fields(auto& self, auto& io) {
     io("steps", self.steps);
     io("partitions", self.partitions);
     io("checkpoints", self.checkpoints);
+    io("url", self.url, StepReport::kIfAny);
   }
   bool operator==(const JobReport&) const = default;
 };

@@ -51,6 +51,9 @@ std::vector<JobReport::StepReport> plausible(std::vector<JobReport::StepReport> 
   return steps;
 }
 
+// Returns a runner without its options, which may change while the job keeps its state.
+std::string_view engine_of(std::string_view runner) { return runner.substr(0, runner.find(',')); }
+
 }  // namespace
 
 Status no_such_job() { return Status(Code::kNotFound, "there is no such job"); }
@@ -80,6 +83,11 @@ Status State::find_running(const V& command, JobRecord& job) const {
     return Status(Code::kLeaseLost, "the job was given to another worker since, or it has ended");
   }
   return Status::success();
+}
+
+bool State::is_in_flink(const PoolScopedName& job) const {
+  JobSpec spec;
+  return find(RecordKind::kSpec, job, spec) && !spec.runner.empty();
 }
 
 // Adds the job to the in-memory index that matches its state (held_, waiting_ or due_). If `add` is
@@ -178,9 +186,11 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
     return full("jobs");
   }
   if (!command.from.empty() && find(RecordKind::kSpec, {command.pool, command.from}, old) &&
-      (old.runner != command.runner || (!command.runner.empty() && command.from != command.job))) {
+      (engine_of(old.runner) != engine_of(command.runner) ||
+       (!command.runner.empty() && command.from != command.job))) {
     return Status(Code::kPreconditionFailed,
-                  "the state of a job cannot move into or out of Flink; submit it without 'from'");
+                  "the state of a job cannot move into or out of Flink, or to another job or "
+                  "gateway there; submit it without 'from'");
   }
   RETURN_IF_ERROR(check_room(command.script.size(), {key_of(RecordKind::kSpec, address)}));
   JobRecord job;
@@ -202,10 +212,7 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
 // lost. It is not lost if the new job continues from it, or if a savepoint holds a copy.
 Status State::check_checkpoint_is_kept(const Submit& command) const {
   const PoolScopedName address{command.pool, command.job};
-  JobSpec old;
-  // A job that runs in Flink (`runner` is set) has no checkpoint to lose: Flink stores its state.
-  if ((command.from == command.job && command.savepoint == 0) ||
-      !find(RecordKind::kSpec, address, old) || !old.runner.empty()) {
+  if (command.from == command.job && command.savepoint == 0) {
     return Status::success();
   }
   const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, address));
@@ -308,10 +315,6 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   if (spec.parallel == command.parallel) {
     return RescaleResult{command.parallel};  // nothing to change; a retry also ends here
   }
-  if (!spec.runner.empty()) {
-    return Status(Code::kPreconditionFailed,
-                  "a job in Flink cannot be rescaled from here; submit it again");
-  }
   spec.parallel = command.parallel;
   table_.put(key_of(RecordKind::kSpec, address), encoded(spec));
   (void)find(RecordKind::kJob, address, job);  // read again: put() invalidated the views in `job`
@@ -364,6 +367,10 @@ Answer State::run(const Savepoint& command, const ApplyContext& context) {
     }
     table_.erase(key);
     return SavepointResult{command.drop};
+  }
+  if (is_in_flink(address)) {
+    return Status(Code::kPreconditionFailed,
+                  "a job in Flink takes a savepoint when you cancel it, and resumes from there");
   }
   const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, address));
   if (!checkpoint.has_value()) {
@@ -434,7 +441,12 @@ Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
 Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) {
   const PoolScopedName address{command.pool, command.job};
   JobRecord job;
-  RETURN_IF_ERROR(find_running(command, job));
+  const Status running = find_running(command, job);
+  const bool is_final_savepoint = job.job_status.state == JobState::kCancelled &&
+                                  job.job_status.worker == command.worker && is_in_flink(address);
+  if (!is_final_savepoint) {
+    RETURN_IF_ERROR(running);
+  }
   Progress& progress = job.progress;
   if (command.number == progress.checkpoint) {
     return CommitResult{needed_places(address)};  // a retry after a lost response
@@ -462,18 +474,21 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
     job.job_status.failures = 0;
     job.job_status.error = {};
   }
+  if (!command.url.empty()) {  // Flink measures the job and restarts it by itself
+    progress.rows_per_second = command.rate;
+    job.job_status.error = command.last_error;
+  }
   progress.checkpoint = command.number;
   progress.checkpoint_at = context.at;
   progress.state_bytes = std::max<uint64_t>(command.bytes, command.state.size());
   progress.rows = command.rows;
   progress.event_time = event_stamp(command.event_time);
-  // A worker that completes a checkpoint is alive, so this renews its lease.
-  const std::string name(job.job_status.worker);
-  WorkerRecord worker;
-  (void)find(RecordKind::kWorker, {command.pool, name}, worker);
-  worker.lease_end = context.at + worker.lease;
   save(address, job);
-  save({command.pool, name}, worker);
+  // A worker that completes a checkpoint is alive, so this renews its lease.
+  if (WorkerRecord worker; find(RecordKind::kWorker, {command.pool, command.worker}, worker)) {
+    worker.lease_end = context.at + worker.lease;
+    save({command.pool, command.worker}, worker);
+  }
   table_.put(key_of(RecordKind::kCheckpoint, address),
              encoded(Checkpoint{command.number, command.place, command.state}));
   save_report(address, command, context.at);
@@ -484,6 +499,7 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
 void State::save_report(const PoolScopedName& job, const CommitCheckpoint& command, Stamp at) {
   JobReport report;
   (void)find(RecordKind::kReport, job, report);
+  report.url = command.url;
   auto& checkpoints = report.checkpoints;
   // The command carries the duration of the previous checkpoint, because a worker knows a
   // checkpoint's duration only after that checkpoint is complete.

@@ -115,6 +115,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Fails if adding `bytes` and removing the records `replaced` would exceed the size limit.
   [[nodiscard]] Status check_room(uint64_t bytes,
                                   std::initializer_list<std::string> replaced = {}) const;
+  [[nodiscard]] bool is_in_flink(const PoolScopedName& job) const;
   [[nodiscard]] Status check_checkpoint_is_kept(const Submit& command) const;
   [[nodiscard]] Status begin_with(const Submit& command, const PoolScopedName& job,
                                   JobRecord& record);

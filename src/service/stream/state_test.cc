@@ -42,6 +42,7 @@ class StreamScript final : public MachineScript<State> {
                     .from = text_of(line, "from"),
                     .savepoint = line.option_number("savepoint", 0),
                     .parallel = line.option_number("parallel", 1),
+                    .runner = text_of(line, "runner"),
                     .held = text_of(line, "held"),
                     .keeps_checkpoint = line.option_number("guarded", 0) != 0};
     }
@@ -207,7 +208,7 @@ class StreamScript final : public MachineScript<State> {
 };
 
 TEST(stream_state, behaviour_matches_the_transcripts) {
-  state::expect_steps(7'051, [] {
+  state::expect_steps(7'512, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<StreamScript>(); });
   });
 }

@@ -46,9 +46,12 @@ std::vector<GoldenEncoding<Command>> commands() {
                         kLoad,
                         {{"s", {0}, 1, {2}, "k", 9}},
                         {{"v", 3, 4}},
-                        true},
+                        true,
+                        "u",
+                        2,
+                        "e"},
        "0501770170016a07030261740173050608090a0bc0843d017602017605017701"
-       "0c0d0101730100010102016b09010176030401"},
+       "0c0d0101730100010102016b090101760304010175020165"},
       {EndAttempt{"w", "p", "j", Token(7), AttemptOutcome::kBroken, "why"},
        "0601770170016a070103776879"},
       {Leave{"w", "p"}, "0701770170"},
@@ -101,7 +104,7 @@ TEST(stream_verbs, records_of_all_releases_are_read) {
   expect_record<Checkpoint>({"01016301640165"});
   expect_record<WorkerRecord>({"010203000000000000000400000000000000"});
   expect_record<JobReport>(
-      {"010163010405010701690901016c0c000000000000000d010f1000000000000000111201"});
+      {"010163010405010701690901016c0c000000000000000d010f10000000000000001112010175"});
 }
 
 TEST(stream_verbs, every_field_is_encoded) {

@@ -72,7 +72,8 @@ struct LeaseJobs {
 };
 
 // Commits a checkpoint. It is idempotent, and fails with lease_lost if the job was reassigned or
-// has ended.
+// has ended. As an exception, a job in Flink takes a savepoint after it was cancelled, which its
+// last worker may still commit.
 struct CommitCheckpoint {
   using Answer = CommitResult;
   static constexpr Verb kVerb = {.name = "complete",
@@ -110,6 +111,12 @@ struct CommitCheckpoint {
       .example = R"([{"name":"visits/3","event_time":1766431906000000,"lag":120}])",
       .word = "partition"};
   static constexpr Rule kChanges = {.text = "The checkpoint is incremental."};
+  static constexpr Rule kUrl = {.max = limits::kStreamPlaceBytesMax,
+                                .text = "For a job in Flink: its page in Flink's web interface."};
+  static constexpr Rule kRate = {.text = "For a job in Flink: the rows that it reads per second."};
+  static constexpr Rule kLastError = {
+      .max = limits::kStreamErrorBytesMax,
+      .text = "For a job in Flink: the last error after which Flink restarted it."};
 
   struct PartitionLag {
     std::string_view name = {};
@@ -137,6 +144,9 @@ struct CommitCheckpoint {
   std::vector<JobReport::StepReport> steps = {};
   std::vector<PartitionLag> partitions = {};
   bool changes = false;
+  std::string_view url = {};
+  uint64_t rate = 0;
+  std::string_view last_error = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
@@ -152,12 +162,15 @@ struct CommitCheckpoint {
     io("steps", self.steps, kSteps);
     io("partitions", self.partitions, kPartitions);
     io("changes", self.changes, kChanges);
+    io("url", self.url, kUrl);
+    io("rate", self.rate, kRate);
+    io("last_error", self.last_error, kLastError);
   }
   // A worker reports the job's metrics with each checkpoint. This estimates their encoded size,
   // which is limited. A percentage takes one byte, a step index up to two bytes, and any other
   // number up to ten.
   [[nodiscard]] size_t report_bytes() const {
-    size_t size = load.slowest.size();
+    size_t size = load.slowest.size() + url.size() + last_error.size();
     for (const SourceRowCount& source : load.sources) {
       size += source.name.size() + 10;
     }

@@ -125,13 +125,19 @@ ExitCode resume(CommandContext& session) {
   if (!job.ok()) {
     return session.fail(job.status());
   }
+  const Result<uint64_t> parallel =
+      parse_whole(session.arguments().value("--parallel").value_or(std::to_string(job->parallel)),
+                  "--parallel");
+  if (!parallel.ok()) {
+    return session.usage_error(parallel.status().message());
+  }
   const jobs::Submit again = {.job = name,
                               .script = job->script,
                               .pool = job->pool,
                               .interval = job->interval,
                               .failures_max = job->failures_max,
                               .from = job->progress.checkpoint != 0 ? name : std::string_view(),
-                              .parallel = job->parallel,
+                              .parallel = *parallel,
                               .runner = job->runner};
   return show(session, ask(session, again), [&name](const jobs::SubmitResult& response) {
     return name + (response.created ? " submitted\n" : " has not ended\n");
@@ -170,11 +176,14 @@ constexpr FlagSpec kSubmitFlags[] = {
     {"--from", "JOB", "start with the state of this job"},
     {"--savepoint", "N", "with --from: the savepoint to start from (default: the last checkpoint)"},
     {"--parallel", "N", "threads that read the sources (default: 1)"},
-    {"--runner", "flink=URL", "run and monitor the job in Apache Flink, through its SQL gateway"},
+    {"--runner", "flink=URL", "run the job in Apache Flink; add ,state=rocksdb for state on disk"},
     {"--no-check", "", "do not validate the script locally before submitting it"}};
 
 constexpr FlagSpec kStatusFlags[] = {
     {"--pool", "POOL", "the worker pool of the job (default: 'default')"}};
+constexpr FlagSpec kResumeFlags[] = {
+    {"--pool", "POOL", "the worker pool of the job (default: 'default')"},
+    {"--parallel", "N", "threads that read the sources (default: as before)"}};
 constexpr FlagSpec kWorkersFlags[] = {
     {"--pool", "PREFIX", "only pools whose names begin with this prefix"}};
 
@@ -228,7 +237,7 @@ const Command kCommands[] = {
     {"resume", "JOB", "Restart a job that has ended, from its last checkpoint.",
      "A job without a checkpoint, such as one that was restored from a backup, runs from the\n"
      "beginning.\nExample:\n  quorate stream resume clicks",
-     kStatusFlags, 1, 1, resume},
+     kResumeFlags, 1, 1, resume},
     {"workers", "", "List the stream workers and their job slots.",
      "Example:\n  quorate stream workers", kWorkersFlags, 0, 0, stream_workers},
 };
@@ -319,6 +328,9 @@ std::string describe_progress(const ReceivedJob& job) {
     text += "checkpoint " + to_string(progress.checkpoint) + " completed " +
             shown_span(job.age_of(progress.checkpoint_at)) +
             " ago: " + to_string(progress.state_bytes) + " bytes\n";
+  }
+  if (!job.report.url.empty()) {
+    text += "in Flink: " + shown(job.report.url) + "\n";
   }
   return text + (job.savepoints.empty() ? "" : "savepoints: " + listed(job.savepoints) + "\n");
 }

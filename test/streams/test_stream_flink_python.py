@@ -1,0 +1,399 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Jobs with Python give the same rows in a real Apache Flink, and keep their state there."""
+import collections
+import datetime
+import json
+import pathlib
+import random
+import runpy
+import subprocess
+import sys
+import time
+import urllib.parse
+
+import pytest
+
+from cluster import BINARY
+from test_stream_cluster import ENGINE, pytestmark, quorate, status, wait_until
+from test_stream_flink import WITHIN, open_site, refusal_of, site
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+sys.path += [str(ROOT / one) for one in ("clients/python", "clients/python/examples", "examples")]
+import e_jobs  # noqa: E402  pylint: disable=wrong-import-position
+import stream_jobs  # noqa: E402  pylint: disable=wrong-import-position
+from quorate import streams  # noqa: E402  pylint: disable=wrong-import-position
+
+assert pytestmark and site
+
+KAFKA = {"connector": "kafka", "brokers": "kafka:9092"}
+BEGIN = 1_700_000_000_000
+COLUMNS = {"id": int, "k": str, "n": int, "x": float, "t": datetime.datetime}
+
+
+def function(signature, body, options="on_error = 'fail'"):
+    return (f"CREATE FUNCTION {signature} LANGUAGE python WITH ({options}) AS $$\n"
+            f"def {signature.split('(')[0]}(*v): {body}\n$$;\n")
+
+
+def random_stream(chance, rows):
+    """Returns a few random steps over rows with COLUMNS."""
+    steps = [
+        lambda s, c: s.map(lambda row: {**row, "n": (row["n"] or 0) * c, "x": row["id"] / 8}),
+        lambda s, c: s.map(lambda row: {"id": row["id"], "k": f"{row['k']},%2C="[:c]}),
+        lambda s, c: s.map(lambda row: {**row, "n": 12 // row["n"]}),  # it fails on some rows
+        lambda s, c: s.filter(lambda row: row["id"] % c > 0),
+        lambda s, c: s.filter(f"id % {c} <> 1"),
+        lambda s, c: s.flat_map(lambda row: [row] * (row["id"] % c)),
+        lambda s, c: s.union(s.filter(f"n < {c}")),
+        lambda s, c: s.join(rows, on="k", within=c).map(
+            lambda row: {"id": row["id"], "k": row["k"], "n": row["id_right"]}, COLUMNS)]
+    stream = rows
+    for step in chance.choices(steps, k=chance.randint(1, 3)):
+        stream = step(stream, chance.randint(2, 4))
+    if chance.random() < 0.25:
+        return stream
+    groups = chance.choice([stream.key_by("k"), stream.key_by("k", "n"),
+                            stream.key_by(lambda row: row["id"] % 3, kind=int)])
+    if window := chance.choice([None, streams.tumble(10), streams.hop(5, 10), streams.session(3)]):
+        groups = groups.window(window)
+    return chance.choice([
+        groups.aggregate(rows=streams.count(), total=streams.sum("n"), last=streams.max("t")),
+        groups.aggregate(mean=streams.avg("x")).filter(lambda row: row["mean"] != 1),
+        groups.aggregate(ids=streams.apply(lambda group: str([one["id"] for one in group]), str)),
+        groups.reduce(lambda left, right: max(left, right, key=repr))])
+
+
+def random_job(seeds, kafka, source="events", prefix=""):
+    job = streams.Job("random", on_error="skip")
+    rows = job.source("events", COLUMNS, time="t", delay=1, timestamps="ms", topic=source,
+                      idle=3600, **kafka)
+    for seed in seeds:
+        random_stream(random.Random(seed), rows).sink(f"{prefix}{seed}", **kafka)
+    return job
+
+
+@pytest.mark.parametrize("count", [5, pytest.param(200, marks=pytest.mark.soak)])
+def test_most_random_jobs_of_the_builder_are_accepted(count):
+    refusals = collections.Counter(refusal_of(random_job([seed], KAFKA).sql())
+                                   for seed in range(count))
+    print(f"{refusals['']} of {count} jobs were accepted: {refusals}")
+    assert refusals[""] >= 0.8 * count
+
+
+@pytest.mark.parametrize("name", ["simple", "stateful", "chained"])
+def test_the_jobs_of_system_e_are_accepted(name):
+    assert not refusal_of(e_jobs.job_of(name, KAFKA, KAFKA).sql())
+
+
+@pytest.mark.parametrize("result, query, said", [
+    ("BLOB", "SELECT f(n) IS NULL FROM e", "the type BLOB"),
+    ("INT[]", "SELECT f(n) FROM e", "the type INTEGER[] in a sink"),
+    ("INT[]", "SELECT n FROM e WHERE f(n) < [n]", "a comparison of structs or lists"),
+    ("INT[]", "SELECT count(*) FROM e GROUP BY f(n)", "a struct or a list in a key")])
+def test_a_value_of_python_that_flink_cannot_handle_is_refused(result, query, said):
+    topic = "WITH (connector = 'kafka', brokers = 'kafka:9092')"
+    assert f"does not support {said}" in refusal_of(
+        function(f"f(n INT) RETURNS {result}", "pass")
+        + f"CREATE TABLE e (n INT) {topic}; CREATE MATERIALIZED VIEW v {topic} AS {query};")
+
+
+def test_a_function_reads_and_writes_packed_values():
+    program = runpy.run_path(ROOT / "programs/stream/python/quorate_function.py")
+    skipped, texts = [], ["LIST", ["VARCHAR"]]
+    call = program["FlinkFunction"](
+        {"name": "f", "label": "f", "signature": [texts, texts], "script": "job.sql", "line": 1,
+         "source": "def f(v): return v + [v[0] * 2] if v else [1]", "skips": True,
+         "is_step": False, "takes_lists": False}, lambda: skipped.append(1))
+    assert call("=3%2C2%3D%2C1%3Da%252C%2C,") == "=a%2C,=,,=a%2Ca%2C,"
+    assert (call(None), skipped) == (None, [])
+    assert (call("=,"), skipped) == (None, [1])
+
+
+def assert_same_rows(site, name, script_of, sinks):
+    """Runs a job over the current messages in both engines. `script_of` gets a prefix for sinks."""
+    for engine in ("local", "flink"):
+        for sink in sinks:
+            site.broker.create(f"{name}_{engine}_{sink}")
+    (site.directory / "local.sql").write_text(script_of(f"{name}_local_"))
+    subprocess.run([ENGINE, "run", "--python", sys.executable, site.directory / "local.sql"],
+                   check=True, timeout=WITHIN)
+    site.submit(name, script_of(f"{name}_flink_"), "--failures-max", "0")
+    assert site.wait(name, lambda: status(site.cluster, name)["state"] == "finished")
+    found = {sink: (site.rows(f"{name}_local_{sink}"), site.rows(f"{name}_flink_{sink}"))
+             for sink in sinks}
+    wrong = {sink: rows for sink, rows in found.items() if rows[0] != rows[1]}
+    assert not wrong, wrong
+    return {sink: rows[0] for sink, rows in found.items()}
+
+
+def new_topic(site, rows):
+    name = f"t{time.time_ns()}"
+    site.broker.create(name, 2)
+    site.send(name, rows)
+    return name
+
+
+def events():
+    """NULL is written as a missing field."""
+    rows = [{"id": i, "k": ["a", "b,=%25 é😀", "", None][i % 7 % 4], "n": [1, 2, 0, None, -3][i % 5],
+             "x": i / 4 - 3, "t": BEGIN + 700 * i} for i in range(60)]
+    return [{name: value for name, value in row.items() if value is not None} for row in rows]
+
+
+def bounded(script):
+    return script.replace("watermark = ", "stop = 'latest', watermark = ")
+
+
+def check_random_jobs(site, seeds):
+    accepted = [seed for seed in seeds if not refusal_of(bounded(random_job([seed], KAFKA).sql()))]
+    name = new_topic(site, events())
+    found = assert_same_rows(
+        site, name, lambda prefix: bounded(random_job(accepted, site.kafka, name, prefix).sql()),
+        accepted)
+    print(f"seeds {seeds}: all {len(accepted)} accepted jobs were right")
+    assert sum(map(bool, found.values())) > len(seeds) // 2
+
+
+@pytest.mark.soak
+def test_random_jobs_of_the_builder_give_the_same_rows(site):
+    first = random.randrange(1 << 28)
+    check_random_jobs(site, range(first, first + 15))
+
+
+@pytest.mark.soak
+def test_the_examples_of_the_guide_give_the_same_rows(site):
+    name = new_topic(site, [
+        {"url": f"https://shop.example/{['cart', 'search?q=Tea+cake'][i % 3 % 2]}",
+         "millis": 37 * i, "at": f"2026-01-01T12:0{i // 10}:{i % 10}0+02:00"}
+        for i in range(40) if i % 10 < 6])
+    sinks = ["slow", "latency", "words"]
+
+    def script_of(prefix):
+        job = streams.Job(name)
+        views = job.source(name, {"user": int, "url": str, "millis": int, "at": datetime.datetime},
+                           time="at", delay=5, idle=3600, **site.kafka)
+        for sink in sinks:
+            getattr(stream_jobs, sink)(views).sink(prefix + sink, **site.kafka)
+        return bounded(job.sql())
+    assert all(assert_same_rows(site, name, script_of, sinks).values())
+
+
+TYPES = "b BOOLEAN, h HUGEINT, x DOUBLE, m DECIMAL(12, 8), k VARCHAR, d DATE, t TIMESTAMP"
+VALUES = "n > 0, id::HUGEINT, x / 3e9, n::DECIMAL(12, 8), k, t::DATE, t"
+FUNCTIONS = (
+    function(f"shown({TYPES}) RETURNS VARCHAR", "return repr(v)")
+    + function(f"same({TYPES}) RETURNS STRUCT({TYPES})", "return dict(zip('bhxmkdt', v))")
+    + function("share(n BIGINT) RETURNS BIGINT", "return 12 // v[0]")
+    + function("narrow(n BIGINT) RETURNS TINYINT", "return [1, 300, 'x', 1.5][v[0] % 5]",
+               "on_error = 'skip'")
+    + function("letters(k VARCHAR) RETURNS VARCHAR[]", "yield from [*(v[0] or ''), None, '']")
+    + function("twice(n BIGINT) RETURNS DOUBLE", "return [2 * n for n in v[0]]", "batch = true")
+    + function("seven() RETURNS INT", "return 7"))
+CALLS = {
+    "arguments": f"SELECT shown({VALUES}) AS v FROM e",
+    "results": f"SELECT s.* FROM (SELECT same({VALUES}) AS s FROM e)",
+    "guarded": "SELECT id, CASE WHEN n = 0 THEN 0 WHEN n > -9 THEN share(n) END AS v FROM e",
+    "filtered": "SELECT id FROM e WHERE n <> 0 AND share(n) > 6",
+    "skipped": "SELECT id, narrow(id) AS v, seven() AS w FROM e",
+    "lists": "SELECT id, unnest(letters(k)) AS v FROM e",
+    "windows": "SELECT narrow(id) AS v, window_end, sum(twice(id)) AS total "
+               "FROM tumble(e, t, INTERVAL 10 SECOND) GROUP BY v, window_end",
+    "updates": "SELECT k, twice(count(*)) AS v FROM e GROUP BY k"}
+
+
+@pytest.mark.soak
+def test_types_nulls_and_errors_behave_as_in_the_native_engine(site):
+    name = new_topic(site, events())
+
+    def script_of(prefix):
+        return FUNCTIONS + bounded(f"""
+          CREATE TABLE e (id BIGINT, k VARCHAR, n BIGINT, x DOUBLE, t TIMESTAMP)
+            WITH ({site.topic}, topic = '{name}', timestamps = 'ms', idle = 3600, watermark = 't');
+          """) + "".join(f"CREATE MATERIALIZED VIEW {prefix}{sink} WITH ({site.topic}) AS {query};"
+                         for sink, query in CALLS.items())
+    assert all(assert_same_rows(site, name, script_of, CALLS).values())
+
+
+@pytest.mark.soak
+def test_ordinary_json_is_read_as_in_the_native_engine(site):
+    times = ["10:00:01+02:00", "13:30:02.123456+05:30", "04:30:03.5-0330", "07:00:04-01",
+             "08:00:05Z", "08:00:06.123456789+00:00", "07:30:17-00:30"]
+    name = new_topic(site, [
+        "{}", '{"other": {"k": 1, "N": 2}, "text": "\\"n\\": 1"}', '{"N": 1, "n": 2}',
+        r'{"k": {"\u00e9": ["\/\ud83d\ude00\u003c\u0022\"\n\\u00e9\\", "1.50"]}}',
+        '{"k": [1.50, 100, 2.00, 10.010, 0.00001, 123456789012.5, -0.0]}', {"é": 5},
+        *({"t": f"2026-01-01T{one}", "n": 1} for one in times)])
+    queries = {"rows": "FROM e", "pairs": "SELECT a.t, b.n FROM e a JOIN e b ON a.n = b.n AND "
+                                          "b.t BETWEEN a.t AND a.t + INTERVAL 2 SECOND"}
+    for window, more in {"tumble": "", "hop": ", INTERVAL 20 SECOND"}.items():
+        queries[window] = (f"SELECT window_end, count(*) AS n FROM {window}(e, t, "
+                           f"INTERVAL 10 SECOND{more}) GROUP BY ALL")
+
+    def script_of(prefix):
+        return bounded(f"""CREATE TABLE e (k VARCHAR, n INT, "é" INT, t TIMESTAMP)
+            WITH ({site.topic}, topic = '{name}', idle = 3600, watermark = 't');""") + "".join(
+            f"CREATE MATERIALIZED VIEW {prefix}{sink} WITH ({site.topic}) AS {query};"
+            for sink, query in queries.items())
+    assert all(assert_same_rows(site, name, script_of, queries).values())
+
+
+@pytest.mark.soak
+def test_a_step_runs_once_for_all_of_its_readers(site):
+    name = new_topic(site, events())
+    job = streams.Job(name)
+    rows = job.source(name, COLUMNS, time="t", timestamps="ms", stop="latest", idle=3600,
+                      **site.kafka)
+    drawn = rows.flat_map(lambda row: [{"n": random.getrandbits(60)}], {"n": int})
+    again = drawn.map(lambda row: {"n": random.getrandbits(60)})
+    readers = [drawn.union(drawn.filter("n >= 0")), again, again.join(again, on="n", within=1),
+               drawn.union(again).key_by("n").window(streams.tumble(10)).aggregate()]
+    for number, reader in enumerate(readers):
+        reader.sink(f"sink{number}", topic=f"{name}_out", **site.kafka)
+    site.broker.create(f"{name}_out")
+    with job.submit(site.node, runner=site.runner, program=BINARY) as submitted:
+        submitted.wait(WITHIN)
+    counts = collections.Counter(json.loads(row)["n"] for _, row in site.broker.read(f"{name}_out"))
+    assert list(counts.values()) == [3] * 120, counts
+
+
+def expected_of(name, records):
+    """Computes a job of system E in plain Python."""
+    def shown(millis):
+        return str(datetime.datetime(1970, 1, 1) + datetime.timedelta(milliseconds=millis))
+    if name != "stateful":
+        return {(one["id"], one["value"] * (2 if name == "simple" else 4),
+                 shown(one["timestamp"])): 1 for one in records
+                if one["id"] % 10 and (name == "simple" or one["value"] >= 0)}
+    totals = collections.Counter()
+    for one in records:
+        begin = one["timestamp"] // 10_000 * 10_000
+        totals[one["id"] % 100, shown(begin), shown(begin + 10_000)] += one["value"]
+    return {(*key, total): 1 for key, total in totals.items()}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("name", ["simple", "stateful", "chained"])
+def test_a_job_of_system_e_is_exact_although_a_task_manager_is_killed(site, name):
+    records = [{"id": i, "value": i % 97 - 9, "timestamp": BEGIN + i // 150 * 1000}
+               for i in range(6000)]
+    expected = expected_of(name, records)
+    source, local, sink = ({**site.kafka, "topic": f"t{time.time_ns()}_{i}"} for i in range(3))
+    for table in (source, local, sink):
+        site.broker.create(table["topic"], 4)
+    e_jobs.job_of(name, {**source, "idle": 3600}, sink).submit(
+        site.node, runner=site.runner, parallel=4, interval=3, program=BINARY).close()
+    job = site.job_of(name)
+    site.send(source["topic"], records[:2000], 4)
+    assert site.wait(name, lambda: status(site.cluster, name)["rows"] == 2000)
+    assert site.wait(name, lambda: status(site.cluster, name)["rows_per_second"])
+    # Each of the four subtasks has read one partition.
+    vertex = f"{job}/vertices/{site.flink.ask(job)['vertices'][0]['id']}"
+    assert len({one["taskmanager-id"] for one in site.flink.ask(vertex)["subtasks"]}) == 2
+    metric = next(one["id"] for one in site.flink.ask(vertex + "/subtasks/metrics")
+                  if one["id"].startswith("Python") and one["id"].endswith(".numRecordsIn"))
+    assert site.flink.ask(f"{vertex}/subtasks/metrics?get={urllib.parse.quote(metric)}")[0]["min"]
+    written = len(site.broker.read(sink["topic"], "read_uncommitted"))
+    site.send(source["topic"], records[2000:4000], 4)
+    wait_until(lambda: len(site.broker.read(sink["topic"], "read_uncommitted")) > written, WITHIN)
+    site.flink.replace_manager()
+    site.send(source["topic"], records[4000:], 4)
+    e_jobs.job_of(name, {**source, "stop": "latest"}, local).run(program=BINARY)
+    site.send(source["topic"], [{"id": 0, "value": 0, "timestamp": BEGIN + 99_000}] * 4, 4)
+    found = site.result(name, job, lambda: site.rows(sink["topic"]), expected)
+    assert site.wait(name, lambda: site.counts(job)["restored"])
+    assert "the last error in Flink" in status(site.cluster, name)["error"]
+    site.cancel(name)
+    assert found == site.rows(local["topic"]) == expected
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("has_file", [False, True])
+def test_a_job_keeps_its_state_when_it_is_resumed_rescaled_or_repaired(site, has_file):
+    name, sent = new_topic(site, []), []
+    script = function("checked(n BIGINT) RETURNS BIGINT", "return v[0] + 0 // (v[0] - 35)") + f"""
+      CREATE TABLE {name} (n BIGINT, t TIMESTAMP)
+        WITH ({site.topic}, timestamps = 's', watermark = 't', idle = 3600);
+      CREATE MATERIALIZED VIEW e AS SELECT checked(n) AS n, t FROM {name};
+      CREATE MATERIALIZED VIEW {name}_sums WITH ({site.topic}, key = 'k')
+        AS SELECT n % 3 AS k, sum(n) AS total FROM e GROUP BY k;
+      CREATE MATERIALIZED VIEW {name}_pairs WITH ({site.topic})
+        AS SELECT b.n FROM e a JOIN e b ON a.n + 10 = b.n;
+      CREATE MATERIALIZED VIEW {name}_windows WITH ({site.topic}) AS SELECT count(*) AS n
+        FROM tumble(e, t, INTERVAL 35 SECOND) GROUP BY window_end;""" + has_file * f"""
+      CREATE MATERIALIZED VIEW copy WITH (connector = 'file', path = '{site.directory / name}')
+        AS SELECT n FROM e;"""
+    for sink in ("sums", "pairs", "windows"):
+        site.broker.create(f"{name}_{sink}")
+
+    def send():
+        sent.extend(range(len(sent), len(sent) + 10))
+        site.send(name, [{"n": n, "t": 35 + n} for n in sent[-10:]])
+
+    def check(parallel):
+        job = site.job_of(name, parallel)
+        expected = [{str(k): (k, sum(sent[k::3])) for k in range(3)}, {(n,): 1 for n in sent[10:]},
+                    {(35,): 1} if len(sent) > 35 else {}]
+        assert expected == site.result(name, job, lambda: [
+            site.rows(f"{name}_{sink}") for sink in ("sums", "pairs", "windows")], expected)
+        return site.flink.ask(job + "/checkpoints")["latest"]["restored"]
+
+    runner = site.runner + ",state=rocksdb"
+    site.submit(name, script, "--failures-max", "0", runner=runner)
+    send()
+    check(2)
+    site.cancel(name)
+    send()
+    assert quorate(site.cluster, "resume", name, "--parallel", "1").returncode == 0
+    assert "savepoint-" in check(1)["external_path"]
+    assert quorate(site.cluster, "rescale", name, "4").returncode == 0
+    site.job_of(name, 4)
+    send()
+    assert "savepoint-" in check(4)["external_path"]
+    send()
+    wait_until(lambda: status(site.cluster, name)["state"] == "failed", WITHIN)
+    error = status(site.cluster, name)["error"]
+    assert "ZeroDivisionError" in error and "The arguments were: 35" in error, error
+    site.submit(name, script.replace("0 //", "0 *"), "--from", name, runner=runner)
+    assert "chk-" in check(2)["external_path"]
+    site.cancel(name)
+    assert sent * has_file == sorted(json.loads(line)["n"]
+                                     for path in (site.directory / name).glob("part-*")
+                                     for line in path.read_text().splitlines())
+
+
+SMALL_MANAGERS = """
+taskmanager.numberOfTaskSlots: 1
+taskmanager.memory.process.size: 512m
+taskmanager.memory.managed.size: 128m
+taskmanager.memory.network.min: 16m
+taskmanager.memory.network.max: 16m
+taskmanager.memory.segment-size: 32kb
+taskmanager.memory.jvm-metaspace.size: 128m
+taskmanager.memory.jvm-overhead.min: 48m
+taskmanager.memory.framework.heap.size: 64m
+taskmanager.memory.framework.off-heap.size: 64m
+python.fn-execution.bundle.size: 100
+"""
+
+
+@pytest.mark.soak
+def test_the_state_in_rocksdb_is_twice_the_memory_of_the_task_managers(tmp_path):
+    """Each key keeps 32 KiB of random text. Every 100th key is read again at the end."""
+    keys, memory = 70_000, 2 * 512 << 20
+    with open_site(tmp_path, SMALL_MANAGERS) as small:
+        name = new_topic(small, [{"id": i, "size": 24_576} for i in range(keys)])
+        small.broker.create("repeated")
+        job = small.submit(name, function(
+            "noise(size INT) RETURNS VARCHAR",
+            "import base64, os; return base64.b64encode(os.urandom(v[0])).decode()") + f"""
+          CREATE TABLE {name} (id INT, size INT) WITH ({small.topic});
+          CREATE MATERIALIZED VIEW repeated WITH ({small.topic}) AS SELECT id,
+            length(max(noise(size))) AS n FROM {name} GROUP BY id HAVING count(*) = 2;""",
+                           "--failures-max", "0", runner=small.runner + ",state=rocksdb")
+        small.send(name, [{"id": i, "size": 0} for i in range(99, keys, 100)])
+        expected = {(i, 32_768): 1 for i in range(99, keys, 100)}
+        assert small.wait(name, lambda: len(small.rows("repeated")) == len(expected))
+        small.checkpoints(name, job, 2)
+        size = status(small.cluster, name)["state_bytes"]
+        print(f"{size >> 20} MiB of state in task managers with {memory >> 20} MiB together")
+        assert small.rows("repeated") == expected and size >= 2 * memory
