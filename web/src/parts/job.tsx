@@ -67,6 +67,9 @@ interface Details extends Job {
   interval_ms: number
   parallel: number
   script: string
+  runner?: string
+  /** The page of the job in Flink, as its worker reports it. */
+  url?: string
   steps: Load[]
   /** The one that is furthest behind first. */
   partitions: Partition[]
@@ -317,7 +320,8 @@ export function OneJob({ name, pool }: { name: string; pool: string }) {
       command={`quorate stream status ${quoted(name)}${pool === usualPool ? '' : ` --pool ${quoted(pool)}`}`}
       aside={act && job && (
         <>
-          <Act of={act.savepoint} disabled={!job.checkpoint && ''} />
+          {/^https?:/.test(job.url ?? '') && <a class="button" href={job.url} target="_blank" rel="noreferrer">Open in Flink</a>}
+          {!job.runner && <Act of={act.savepoint} disabled={!job.checkpoint && ''} />}
           {isActive(job) && <Act of={act.scale} />}
           {isActive(job) ? <Act of={act.cancel} /> : <Act of={act.remove} />}
         </>
@@ -332,7 +336,7 @@ export function OneJob({ name, pool }: { name: string; pool: string }) {
           <Flow steps={steps} notes={holder ? { [holder]: 'holds the watermark' } : {}} slow={slow} blocked={isBlocked(job)} />
           {running && <Charts seen={allSeen.get(idOf(job))!} />}
           <div class="columns thirds">
-            <Partitions all={running ? job.partitions : []} running={running} />
+            {!job.runner && <Partitions all={running ? job.partitions : []} running={running} />}
             <Checkpoints job={job} />
             <Script script={job.script} slow={slow ? lineOf(job.script, steps, slow.step) : -1} />
           </div>
@@ -341,7 +345,7 @@ export function OneJob({ name, pool }: { name: string; pool: string }) {
             <Fact title="Rows read" value={count(job.rows)} />
             <Fact title="Unread rows" value={count(running ? job.lag : null)} />
             <Fact title="State" value={job.checkpoint ? text(bytes(job.state_bytes)) : unknown} />
-            <Fact title="Waits for its results" value={running && job.blocked !== undefined ? `${job.blocked} %` : unknown} warn={isBlocked(job)} />
+            <Fact title="Waits for its results" value={running && !job.runner && job.blocked !== undefined ? `${job.blocked} %` : unknown} warn={isBlocked(job)} />
             <Fact title="Savepoints" value={job.savepoints.join(', ') || 'none'} />
             <Fact title="Attempts" value={count(job.attempt)} warn={job.failures > 0} />
           </dl>
