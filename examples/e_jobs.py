@@ -3,10 +3,12 @@
 
     export PYTHONPATH=clients/python
     echo '{"id": 7, "value": 7, "timestamp": 1000}' | python3 examples/e_jobs.py stateful
-    python3 examples/e_jobs.py simple|stateful|chained BROKERS NODES
+    python3 examples/e_jobs.py simple|stateful|chained BROKERS NODES [DELIVERY [RUNNER]]
 
 The second form submits the job to a cluster, which needs a `quorate stream worker --python`. The
-job reads the Kafka topic bench-NAME-input, and writes bench-NAME-output.
+job reads the Kafka topic bench-NAME-input, and writes bench-NAME-output. DELIVERY is at_least_once
+(the default) or exactly_once. With a RUNNER such as flink=http://127.0.0.1:8083, the job runs in
+Apache Flink with a parallelism of 4.
 """
 import datetime
 import sys
@@ -41,16 +43,28 @@ def job_of(name, source, sink):
     return job
 
 
-def main(name, brokers=None, nodes=None):
+def tables_of(brokers, source, target, delivery="at_least_once"):
+    """Returns the options of the source and of the sink. By default, librdkafka delays a message by
+    5 ms, and Nagle's algorithm by up to 40 ms."""
+    settings = "socket.nagle.disable=true"
+    kafka = {"connector": "kafka", "brokers": brokers}
+    return ({**kafka, "topic": source, "settings": settings},
+            {**kafka, "topic": target, "delivery": delivery, "settings": f"linger.ms=0;{settings}"})
+
+
+def submit(job, nodes, runner=None):
+    return job.submit(nodes, runner=runner, parallel=4) if runner else job.submit(nodes)
+
+
+def main(name, brokers=None, nodes=None, delivery="at_least_once", runner=None):
     if brokers is None:
         job_of(name, {"connector": "stdin"}, {"connector": "stdout"}).run()
         return
-    kafka = {"connector": "kafka", "brokers": brokers}
-    sink = {**kafka, "topic": f"bench-{name}-output", "delivery": "at_least_once"}
-    job_of(name, {**kafka, "topic": f"bench-{name}-input"}, sink).submit(nodes).close()
+    tables = tables_of(brokers, f"bench-{name}-input", f"bench-{name}-output", delivery)
+    submit(job_of(name, *tables), nodes, runner).close()
 
 
 if __name__ == "__main__":
-    if len(sys.argv) not in (2, 4):
+    if len(sys.argv) not in (2, 4, 5, 6):
         sys.exit(__doc__)
     main(*sys.argv[1:])

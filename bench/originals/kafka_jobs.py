@@ -9,6 +9,7 @@ import sys
 import time
 
 import e_jobs
+import flink
 import measure as stream_bench
 import pipeline
 from cluster import Cluster
@@ -19,18 +20,14 @@ from test_stream_cluster import Workers, status, wait_until
 RATE = pipeline.EVENTS_PER_SECOND
 KEYS, WINDOW_SECONDS = 100, 10  # as in e_jobs.stateful
 TIMEOUT_SECONDS = 120
+# Flink's four Java processes and their Python processes share the machine with the load.
+FLINK_RATE, FLINK_WARM_UP_SECONDS = 1_000, 30
+FLINK_SETTINGS = "taskmanager.numberOfTaskSlots: 2\npython.fn-execution.bundle.time: 50"
 
 
 def percentiles(name, delays):
     delays = sorted(delays)
     return {f"{name}_p{part}": delays[len(delays) * part // 100] for part in (50, 95, 99)}
-
-
-def tables_of(broker, source, target):
-    kafka = {"connector": "kafka", "brokers": broker.address}
-    return ({**kafka, "topic": source, "settings": "socket.nagle.disable=true"},
-            {**kafka, "topic": target, "delivery": "at_least_once",
-             "settings": "linger.ms=0; socket.nagle.disable=true"})
 
 
 def sum_of(brokers, topic, count):
@@ -54,7 +51,7 @@ def measure_rates(broker, pool, directory, count):
                               ("stateful", windows * KEYS, sum(range(count))),
                               ("chained", count * 9 // 10, 4 * kept)):
         broker.create(name)
-        source, sink = tables_of(broker, "backlog", name)
+        source, sink = e_jobs.tables_of(broker.address, "backlog", name)
         job = e_jobs.job_of(name, {**source, "stop": "latest"}, sink)
         begin, cpu = time.monotonic(), sum(os.times()[2:4])
         job.run(checkpoints=directory / name)
@@ -104,20 +101,51 @@ def receive_windows(brokers, begin, windows):
     return delays
 
 
-def submit(cluster, broker, name):
+def submit(cluster, broker, name, delivery="at_least_once", runner=None):
     """The records of the stateless jobs are those of pipeline.py, with their due time."""
     broker.create(f"{name}_in")
     broker.create(f"{name}_out")
-    source, sink = tables_of(broker, f"{name}_in", f"{name}_out")
+    source, sink = e_jobs.tables_of(broker.address, f"{name}_in", f"{name}_out", delivery)
     if name == "stateful":
         job = e_jobs.job_of(name, source, sink)
     else:
         job = streams.Job(name)
         rows = job.source("records", {"id": int, "value": int, "due": int}, **source)
         e_jobs.simple(rows).sink("result", **sink)
-    submitted = job.submit(f"127.0.0.1:{cluster.nodes[1].http}")
-    wait_until(lambda: status(cluster, name).get("checkpoint"))
+    submitted = e_jobs.submit(job, f"127.0.0.1:{cluster.nodes[1].http}", runner)
+    wait_until(lambda: status(cluster, name).get("checkpoint", 0) > bool(runner), 600)
     return submitted
+
+
+def delays_by_isolation(broker, pool, name, seconds, load=(RATE, pipeline.WARM_UP_SECONDS)):
+    """Two consumers read the same results, and only one of them waits for commits."""
+    rate, warm_up = load
+    count, figures = (warm_up + seconds) * rate, {}
+    receiving = {level: pool.apply_async(pipeline.receive,
+                                         (broker.address, f"{name}_out", count, f"read_{level}"))
+                 for level in ("uncommitted", "committed")}
+    pool.apply(pipeline.send, (broker.address, f"{name}_in", count, rate))
+    for level, delays in receiving.items():
+        figures |= percentiles(f"{name}_{level}", [
+            delay for number, delay in delays.get(TIMEOUT_SECONDS).items()
+            if number >= warm_up * rate])
+    return figures
+
+
+def measure_flink(directory, quick):
+    figures, load = {}, (FLINK_RATE, FLINK_WARM_UP_SECONDS)
+    with Broker(directory / "kafka") as broker, \
+            multiprocessing.get_context("spawn").Pool(3) as pool, \
+            flink.Flink(directory / "flink", 2, FLINK_SETTINGS) as managers, \
+            Cluster(directory / "cluster", 1) as cluster, \
+            Workers(cluster.start(), directory) as workers:
+        workers.start("--python", sys.executable)
+        runner = f"flink={managers.gateway()}"
+        for delivery in ("at_least_once", "exactly_once"):
+            with submit(cluster, broker, f"flink_{delivery}", delivery, runner) as job:
+                figures |= delays_by_isolation(broker, pool, job.name, 8 if quick else 60, load)
+                job.cancel()
+    return figures
 
 
 def measure_latencies(broker, pool, directory, quick):
@@ -131,6 +159,9 @@ def measure_latencies(broker, pool, directory, quick):
             job.cancel()
         with submit(cluster, broker, "simple") as job:
             figures |= percentiles("simple", delays_of(broker, pool, "simple", 8 if quick else 60))
+            job.cancel()
+        with submit(cluster, broker, "exact", "exactly_once") as job:
+            figures |= delays_by_isolation(broker, pool, "exact", 8 if quick else 60)
             job.cancel()
         with submit(cluster, broker, "killed"):
             workers.start("--python", sys.executable)

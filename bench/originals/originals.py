@@ -54,6 +54,7 @@ STEPS = {
     "D-compaction": bench("redundancy", "--only", "compaction"),
     "D-regions": bench("regions", "--only", "r2_,r30_,r70_"),
     "E-kafka": kafka_jobs.measure,
+    "E-flink": kafka_jobs.measure_flink,
     "E-checkpoints": kafka_jobs.measure_checkpoints,
 }
 

@@ -260,6 +260,14 @@ E = {
         Row("map and filter", "kafka_simple_p{}", (12, 28, 45), cause=CORES),
         Row("window of 10 s", "kafka_stateful_p{}", (None, None, 50), cause=CORES),
         Row("bare consumer and producer, without Quorate", "kafka_bare_p{}")]),
+    "e-exact": Table("map and filter, exactly once, ms", named("p{}", 50, 95, 99), [
+        Row("a consumer that does not wait for commits, like E's", "kafka_exact_uncommitted_p{}",
+            (12, 28, 45), cause="a row is sent only after its checkpoint"),
+        Row("a consumer that reads only committed rows", "kafka_exact_committed_p{}")]),
+    "e-flink": Table("map and filter in Flink, ms", named("p{}", 50, 95, 99), [
+        Row("at least once", "flink_at_least_once_uncommitted_p{}"),
+        Row("exactly once, a consumer like E's", "flink_exactly_once_uncommitted_p{}"),
+        Row("exactly once, only committed rows", "flink_exactly_once_committed_p{}")]),
     "e-rate": Table("records", named("{}", "simple", "stateful", "chained"), [
         Row("a second", "kafka_{}_rate", (45_000, 30_000, 100_000), HIGHER,
             "the broker, the engine and Python share the cores"),

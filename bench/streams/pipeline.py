@@ -40,9 +40,10 @@ def produce(producer, topic, row):
         producer.poll(0)  # delivered messages fill the producer's queue until it is polled
 
 
-def messages_of(brokers, topic):
+def messages_of(brokers, topic, isolation="read_committed"):
     import confluent_kafka  # pylint: disable=import-outside-toplevel
     consumer = confluent_kafka.Consumer({"bootstrap.servers": brokers, "group.id": topic,
+                                         "isolation.level": isolation,
                                          "enable.auto.commit": False, "socket.nagle.disable": True})
     consumer.assign([confluent_kafka.TopicPartition(topic, 0, 0)])
     while True:
@@ -52,11 +53,11 @@ def messages_of(brokers, topic):
         yield from json.loads(b"[%b]" % b",".join(values))
 
 
-def send(brokers, topic, count):
+def send(brokers, topic, count, rate=EVENTS_PER_SECOND):
     """Each event has the time at which it was due, so a sender that falls behind hides no delay."""
     producer, begin = producer_of(brokers), time.time_ns() + 1_000_000_000
     for number in range(count):
-        due = begin + number // 10 * 10_000_000_000 // EVENTS_PER_SECOND
+        due = begin + number // 10 * 10_000_000_000 // rate
         if (early := due - time.time_ns()) > 0:
             time.sleep(early / 1e9)
         produce(producer, topic, {"id": number, "value": number, "due": due})
@@ -69,10 +70,10 @@ def relay(brokers, source, target):
         produce(producer, target, row)
 
 
-def receive(brokers, topic, count):
+def receive(brokers, topic, count, isolation="read_committed"):
     """Returns the milliseconds that each correct row took, by its id."""
     delays = {}
-    for row in messages_of(brokers, topic):
+    for row in messages_of(brokers, topic, isolation):
         if row["value"] == 2 * row["id"] and is_kept(row):
             delays.setdefault(row["id"], (time.time_ns() - row["due"]) / 1e6)
         if len(delays) == count * 9 // 10:

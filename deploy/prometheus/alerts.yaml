@@ -300,10 +300,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has halted a group, because it cannot apply its log"
           action: "quorate cluster status has the reason. If a command crashes the node, see 'A group is halted' in docs/operations/failures.md. If its release is too old, upgrade it."
-  # These rules add the metric names that dashboards of other stream platforms expect.
+  # These rules add the metric names in the style of other stream platforms.
   - name: quorate-stream-names
     rules:
       - record: records_processed_total
         expr: quorate_stream_job_rows_total
-      - record: processing_latency_seconds
+      - record: checkpoint_age_seconds
         expr: quorate_stream_job_checkpoint_age_ms / 1000

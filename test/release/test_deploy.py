@@ -56,7 +56,7 @@ def test_each_alert_says_what_to_do():
     rules = [rule for group in yaml.safe_load((DEPLOY / "prometheus/alerts.yaml").read_text())
              ["groups"] for rule in group["rules"]]
     assert {rule["record"] for rule in rules if "record" in rule} == {
-        "records_processed_total", "processing_latency_seconds"}
+        "records_processed_total", "checkpoint_age_seconds"}
     rules = [rule for rule in rules if "record" not in rule]
     for rule in rules:
         assert rule["labels"]["severity"] in {"warning", "critical"}, rule
