@@ -167,7 +167,7 @@ constexpr MutantSpec kTable[] = {
      "19: the backing store accepts a delayed write from a deposed leader"},
     {"cache_takes_grants_of_others", "cached_heirs", 60,
      "17: a restarted node accepts a lease that its previous process requested"},
-    {"cache_notices_cover_pending_writes", "cached_hot", 20,
+    {"cache_notifications_cover_pending_writes", "cached_hot", 20,
      "21: a write is reported as applied while it is pending"},
     {"cache_refreshes_from_lagging_replicas", "cached_hot", 20,
      "22: a line is refreshed from a replica that lacks the write"},

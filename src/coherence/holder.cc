@@ -17,9 +17,9 @@ constexpr uint32_t kRenewalsUnused = 200;
 // to wait for this node.
 constexpr uint8_t kUnreadWritesMax = 16;
 
-// The number of notices that are remembered for each group. Readers do not wait for a replica that
-// lags behind all of them.
-constexpr size_t kNoticesMax = 64;
+// The number of notifications that are remembered for each group. Readers do not wait for a replica
+// that lags behind all of them.
+constexpr size_t kNotificationsMax = 64;
 
 // The statistics count each exchange as two messages: a request and its response.
 constexpr uint64_t kMessagesEach = 2;
@@ -225,8 +225,8 @@ CacheHolder::RefreshStep CacheHolder::check_refresh(const LineQuery& asked, Refr
   if (includes(scope, point.number, applied)) {
     return RefreshStep::kReadReplica;
   }
-  const bool is_far_behind =
-      scope.notices.size() == kNoticesMax && applied < scope.notices.front().index;
+  const bool is_far_behind = scope.notifications.size() == kNotificationsMax &&
+                             applied < scope.notifications.front().index;
   return is_far_behind ? RefreshStep::kFetch : RefreshStep::kWait;
 }
 
@@ -248,21 +248,23 @@ bool CacheHolder::finish_refresh(LineId id, const ReplicaResponse& response, Ins
 }
 
 bool CacheHolder::includes(const LeaseScope& scope, uint64_t number, Index applied) {
-  const auto notice = std::ranges::lower_bound(scope.notices, number, {}, &AppliedNotice::number);
-  return notice != scope.notices.end() &&
-         (notice->index <= applied || MUTANT(cache_refreshes_from_lagging_replicas));  // [22]
+  const auto notification =
+      std::ranges::lower_bound(scope.notifications, number, {}, &AppliedNotification::number);
+  return notification != scope.notifications.end() &&
+         (notification->index <= applied || MUTANT(cache_refreshes_from_lagging_replicas));  // [22]
 }
 
-void CacheHolder::on_notice(NodeId home, const AppliedNotice& notice) {
-  LeaseScope& scope = scopes_[scope_of(lease_of(home), notice.group)];
-  const bool is_late = !scope.notices.empty() && notice.number <= scope.notices.back().number;
-  if (notice.session != scope.session || is_late) {
+void CacheHolder::on_notification(NodeId home, const AppliedNotification& notification) {
+  LeaseScope& scope = scopes_[scope_of(lease_of(home), notification.group)];
+  const bool is_late =
+      !scope.notifications.empty() && notification.number <= scope.notifications.back().number;
+  if (notification.session != scope.session || is_late) {
     return;
   }
-  if (scope.notices.size() == kNoticesMax) {
-    scope.notices.erase(scope.notices.begin());
+  if (scope.notifications.size() == kNotificationsMax) {
+    scope.notifications.erase(scope.notifications.begin());
   }
-  scope.notices.push_back(notice);
+  scope.notifications.push_back(notification);
 }
 
 // ---- leases and invalidations -------------------------------------------------------------------
@@ -287,7 +289,7 @@ uint32_t CacheHolder::scope_of(uint32_t lease, GroupId group) {
   if (is_new || scope.session != leases_[lease].session) {
     scope.session = leases_[lease].session;
     scope.number = next_scope_++;
-    scope.notices.clear();
+    scope.notifications.clear();
   }
   return place->second;
 }

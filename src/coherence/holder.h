@@ -19,7 +19,8 @@
 //   1. The home still counts this node as a holder. So while the lease is valid, it proposes no
 //      write of the key that this node does not know of, from an invalidation or from the fill.
 //   2. Thus every write that anybody had seen when the read arrived has a number up to the line's.
-//   3. An AppliedNotice that covers this number gives a log index that includes these writes [21].
+//   3. An AppliedNotification that covers this number gives a log index that includes these writes
+//   [21].
 //      The read waits until the replica has applied it [22]. A replica has only committed writes.
 // Writes that begin later do not delay the read, but the line stays stale for later readers [23].
 //
@@ -119,7 +120,7 @@ class CacheHolder {
   // into the future (rule 17 in docs/internals/cache.md).
   void granted(NodeId home, const LeaseGrant& grant);
   InvalidationAck invalidate(NodeId home, const Invalidation& invalidation);
-  void on_notice(NodeId home, const AppliedNotice& notice);
+  void on_notification(NodeId home, const AppliedNotification& notification);
   // Returns the leaders that this node should ask to renew its cache lease: those whose cached
   // responses were read recently. Called once per heartbeat interval.
   [[nodiscard]] std::vector<NodeId> take_renewals(Instant now);
@@ -151,7 +152,8 @@ class CacheHolder {
     // A generation number. Each response cached from this leader and group stores a copy, and is
     // valid only while the copy matches. Changing the number thus invalidates all of them.
     uint64_t number = 0;
-    std::vector<AppliedNotice> notices = {};  // the newest of this session, ordered by number
+    std::vector<AppliedNotification> notifications =
+        {};  // the newest of this session, ordered by number
     // At the local time `sent`, the group's time was at most `time`. Refreshed lines compute their
     // TTL from this pair, because this node's wall clock may be wrong.
     Instant sent = {};
@@ -191,8 +193,8 @@ class CacheHolder {
   void erase(LineId id);
   void make_room(Region& region);
   [[nodiscard]] Region& region_of(uint32_t number);
-  // For the statistics: adds the invalidation, its acknowledgement and its notice to each region
-  // that the invalidation affects.
+  // For the statistics: adds the invalidation, its acknowledgement and its notification to each
+  // region that the invalidation affects.
   void count_invalidation(const Invalidation& invalidation, uint32_t scope);
 
   const NodeId self_;

@@ -169,7 +169,7 @@ void CacheHome::withdraw(GroupId id, Ticket ticket) {
   }
 }
 
-std::vector<CacheHome::OutgoingNotice> CacheHome::applied(GroupId id, Index through) {
+std::vector<CacheHome::OutgoingNotification> CacheHome::applied(GroupId id, Index through) {
   GroupDirectory& group = *group_at(id);
   std::erase_if(group.writes, [&](const PendingWrite& write) {
     const bool is_applied = !write.index.none() && write.index <= through;
@@ -178,10 +178,11 @@ std::vector<CacheHome::OutgoingNotice> CacheHome::applied(GroupId id, Index thro
     }
     return is_applied;
   });
-  return make_notices(id, through);
+  return make_notifications(id, through);
 }
 
-std::vector<CacheHome::OutgoingNotice> CacheHome::make_notices(GroupId id, Index applied) {
+std::vector<CacheHome::OutgoingNotification> CacheHome::make_notifications(GroupId id,
+                                                                           Index applied) {
   GroupDirectory& group = *group_at(id);
   if (group.awaited.empty()) {
     return {};
@@ -189,18 +190,18 @@ std::vector<CacheHome::OutgoingNotice> CacheHome::make_notices(GroupId id, Index
   // Writes need not finish in the order of their tickets, so stop before the oldest pending one.
   const auto oldest = std::ranges::find_if(group.writes, &PendingWrite::is_logged);
   uint64_t number = next_number_ - 1;
-  if (oldest != group.writes.end() && !MUTANT(cache_notices_cover_pending_writes)) {  // [21]
+  if (oldest != group.writes.end() && !MUTANT(cache_notifications_cover_pending_writes)) {  // [21]
     number = oldest->ticket - 1;
   }
   if (std::exchange(group.notified, number) == number) {
     return {};
   }
-  std::vector<OutgoingNotice> notices;
+  std::vector<OutgoingNotification> notifications;
   for (const auto& [place, awaited] : group.awaited) {
-    notices.push_back({peers_[place].node, {number, id, applied, peers_[place].session}});
+    notifications.push_back({peers_[place].node, {number, id, applied, peers_[place].session}});
   }
   std::erase_if(group.awaited, [number](const auto& each) { return each.second <= number; });
-  return notices;
+  return notifications;
 }
 
 // Called when a write was applied or withdrawn. Allows nodes to cache the affected keys again.

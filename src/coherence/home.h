@@ -66,9 +66,9 @@ class CacheHome {
     NodeId to;
     Invalidation invalidation;
   };
-  struct OutgoingNotice {
+  struct OutgoingNotification {
     NodeId to;
-    AppliedNotice notice;
+    AppliedNotification notification;
   };
   // Logged values are in every replica of their group. Unlogged ones are only in the HomeStore.
   enum class ValueKind : uint8_t { kUnlogged, kLogged };
@@ -115,8 +115,9 @@ class CacheHome {
   void proposed(GroupId group, Ticket ticket, Index index);
   // Cancels a write that will not be proposed. For a logged write, call applied() afterwards.
   void withdraw(GroupId group, Ticket ticket);
-  // Takes the group's applied index. Returns the notices for the nodes that may have stale lines.
-  std::vector<OutgoingNotice> applied(GroupId group, Index through);
+  // Takes the group's applied index. Returns the notifications for the nodes that may have stale
+  // lines.
+  std::vector<OutgoingNotification> applied(GroupId group, Index through);
 
   // ---- messages -------------------------------------------------------------------------------
   // Handles a lease renewal. Returns the grant, or nothing if the node gets no lease now. Also
@@ -165,9 +166,10 @@ class CacheHome {
     uint32_t busy_wholly = 0;          // unapplied writes that may change every line
     PeerMask anybody = 0;              // nodes that may have cached any line of the group
     std::vector<PendingWrite> writes;  // ordered by ticket
-    // For each place that still needs a notice, the newest number that has made a line stale there.
+    // For each place that still needs a notification, the newest number that has made a line stale
+    // there.
     std::map<size_t, uint64_t> awaited;
-    uint64_t notified = 0;  // the number of the last notice
+    uint64_t notified = 0;  // the number of the last notification
   };
 
   [[nodiscard]] GroupDirectory* group_at(GroupId id) const {
@@ -181,7 +183,7 @@ class CacheHome {
   static void close(GroupDirectory& group, const PendingWrite& write);
   void drop_all(GroupId id, Instant now);
   void resolve_writes(GroupId id, Instant now);
-  [[nodiscard]] std::vector<OutgoingNotice> make_notices(GroupId id, Index applied);
+  [[nodiscard]] std::vector<OutgoingNotification> make_notifications(GroupId id, Index applied);
   static void settled(GroupDirectory& group, PendingWrite& write, size_t place,
                       std::vector<LineId> kept);
   void give_up(size_t place);

@@ -41,11 +41,11 @@ void write(Writer& writer, const InvalidationAck& acknowledgement) {
   write(writer, acknowledgement.kept);
 }
 
-void write(Writer& writer, const AppliedNotice& notice) {
-  writer.u64(notice.number);
-  writer.id(notice.group);
-  writer.id(notice.index);
-  writer.u64(notice.session);
+void write(Writer& writer, const AppliedNotification& notification) {
+  writer.u64(notification.number);
+  writer.id(notification.group);
+  writer.id(notification.index);
+  writer.u64(notification.session);
 }
 
 Instant read_instant(Reader& reader) {
@@ -90,11 +90,11 @@ void read(Reader& reader, InvalidationAck& acknowledgement) {
   read(reader, acknowledgement.kept);
 }
 
-void read(Reader& reader, AppliedNotice& notice) {
-  notice.number = reader.u64();
-  notice.group = reader.id<GroupId>();
-  notice.index = reader.id<Index>();
-  notice.session = reader.u64();
+void read(Reader& reader, AppliedNotification& notification) {
+  notification.number = reader.u64();
+  notification.group = reader.id<GroupId>();
+  notification.index = reader.id<Index>();
+  notification.session = reader.u64();
 }
 
 template <class Each>
@@ -126,7 +126,7 @@ Result<Message> decode_message(std::string_view bytes) {
     case 1: return read_whole<LeaseGrant>(reader);
     case 2: return read_whole<Invalidation>(reader);
     case 3: return read_whole<InvalidationAck>(reader);
-    case 4: return read_whole<AppliedNotice>(reader);
+    case 4: return read_whole<AppliedNotification>(reader);
     default: return Status(Code::kCorrupted, "a cache message has an unknown kind");
   }
 }

@@ -8,7 +8,7 @@
 //     |<-- LeaseGrant(sent, session) -|
 //     |<----- Invalidation #n --------|      before a write, and again with each renewal
 //     |------ InvalidationAck #n ---->|
-//     |<-- AppliedNotice #n, index ---|      after a write that went through the log
+//     |<-- AppliedNotification #n ----|      after a write that went through the log
 #pragma once
 
 #include <cstdint>
@@ -48,7 +48,7 @@ struct Invalidation {
   GroupId group;
   bool everything = false;  // all lines of the group
   std::vector<LineId> lines = {};
-  bool is_logged = false;  // an AppliedNotice follows, so the node may refresh `lines`
+  bool is_logged = false;  // an AppliedNotification follows, so the node may refresh `lines`
   bool operator==(const Invalidation&) const = default;
 };
 
@@ -60,17 +60,17 @@ struct InvalidationAck {
 };
 
 // Tells a node that the group's state at `index` includes all logged writes with numbers up to
-// `number`, except those that were cancelled. So a later notice makes up for a lost one.
-struct AppliedNotice {
+// `number`, except those that were cancelled. So a later notification makes up for a lost one.
+struct AppliedNotification {
   uint64_t number = 0;
   GroupId group;
   Index index;
   uint64_t session = 0;  // the receiver's; numbers of different sessions are not comparable
-  bool operator==(const AppliedNotice&) const = default;
+  bool operator==(const AppliedNotification&) const = default;
 };
 
 using Message =
-    std::variant<LeaseRequest, LeaseGrant, Invalidation, InvalidationAck, AppliedNotice>;
+    std::variant<LeaseRequest, LeaseGrant, Invalidation, InvalidationAck, AppliedNotification>;
 
 void encode(const Message& message, std::string& out);
 [[nodiscard]] Result<Message> decode_message(std::string_view bytes);

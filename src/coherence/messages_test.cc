@@ -18,7 +18,7 @@ const Message kMessages[] = {
     InvalidationAck{9, GroupId(300)},
     Invalidation{11, GroupId(1), false, {LineId(1)}, true},
     InvalidationAck{11, GroupId(1), {LineId(1)}},
-    AppliedNotice{11, GroupId(1), Index(4'000), 77},
+    AppliedNotification{11, GroupId(1), Index(4'000), 77},
 };
 
 TEST(cache_messages, every_message_round_trips) {

@@ -46,8 +46,8 @@ class RefreshTest : public ::testing::Test, private LeadershipCheck {
     return ticket;
   }
   void notify() {
-    for (const CacheHome::OutgoingNotice& sending : home.applied(kReplicated, applied)) {
-      holder.on_notice(kLeader, sending.notice);
+    for (const CacheHome::OutgoingNotification& sending : home.applied(kReplicated, applied)) {
+      holder.on_notification(kLeader, sending.notification);
     }
   }
   void apply(Ticket ticket) {
@@ -155,9 +155,9 @@ TEST_F(RefreshTest, a_repeated_invalidation_does_not_hide_a_later_write) {
   EXPECT_EQ(check(arrive()), Step::kWait);
 }
 
-TEST_F(RefreshTest, a_notice_of_another_session_is_ignored) {
+TEST_F(RefreshTest, a_notification_of_another_session_is_ignored) {
   fetch();
-  holder.on_notice(kLeader, {invalidate(), kReplicated, applied, 99});
+  holder.on_notification(kLeader, {invalidate(), kReplicated, applied, 99});
   EXPECT_EQ(check(arrive()), Step::kWait);
 }
 

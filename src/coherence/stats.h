@@ -33,7 +33,7 @@ struct RegionStats {
   uint64_t evictions = 0;
   uint64_t invalidations = 0;  // cached responses that a write has invalidated
   // Messages between this node and the group leaders, in both directions: misses, invalidations,
-  // the responses to both, and notices. Each message is counted at only one node.
+  // the responses to both, and notifications. Each message is counted at only one node.
   uint64_t messages = 0;
 };
 

@@ -58,7 +58,7 @@ byte fill_session[3];
 /* ---- refreshes; the number of write w is w ---- */
 #define R 2             /* the node that refreshes */
 byte commits = 0;       /* the commit index */
-byte notice[3];         /* the index in the first notice that covers write w; 0: not sent yet */
+byte notification[3];         /* the index in the first notification that covers write w; 0: not sent yet */
 byte need = 0;          /* the newest write that has made the line stale; 0: not stale */
 byte fill_need = 0;     /* the same for the fill on its way */
 bool kept[3];           /* the node remains a holder when it has acknowledged write w */
@@ -123,9 +123,9 @@ short worlds = 1;
   if :: line[R] != 0 && from[R] == home -> line[R] = 1; RAISE(need, w) :: else -> DROP(R) fi; \
   if :: fill[R] != 0 && BREAK != 7 -> fill[R] = 1; RAISE(fill_need, w) :: else fi; \
   acks[w] = acks[w] | (1 << R); kept[w] = true; TIDY }
-/* The replica may be at any committed index i. A read that waits for a refresh needs no step of its own. If its notice was
+/* The replica may be at any committed index i. A read that waits for a refresh needs no step of its own. If its notification was
  * sent before it arrived, it is a REFRESH and a HIT. Otherwise it gets a value that was the newest at some time of its wait. */
-#define AWAITED (BREAK == 23 -> notice[1] : notice[need])
+#define AWAITED (BREAK == 23 -> notification[1] : notification[need])
 #define REFRESH(i) d_step { need != 0 && AWAITED != 0 && i <= commits && (i >= AWAITED || BREAK == 22) -> \
   printf("node %d: refreshes the line from index %d\n", R, i); \
   line[R] = 1 + (i == commits -> value : (i == 0 -> 0 : 3 - value)); need = 0 }
@@ -148,8 +148,8 @@ short worlds = 1;
   printf("home %d: proposes write %d\n", home, w); phase[w] = 2 }
 #define COMMIT(w) d_step { phase[w] == 2 && up -> printf("home %d: write %d is committed and acknowledged\n", home, w); \
   phase[w] = 3; value = w; commits++; ENDED(w); \
-  notice[1] = (w == 1 -> commits : notice[1]); \
-  notice[2] = (notice[2] == 0 && phase[2] != 0 && (!BUSY || BREAK == 21) -> commits : notice[2]) }
+  notification[1] = (w == 1 -> commits : notification[1]); \
+  notification[2] = (notification[2] == 0 && phase[2] != 0 && (!BUSY || BREAK == 21) -> commits : notification[2]) }
 #if BREAK == 13
 byte stale = 9;
 #define DEPOSED stale = value

@@ -65,7 +65,8 @@ void CacheProtocol::read(const coherence::CacheableRead& read, state::Done done)
   if (!point.has_value()) {
     return on_miss(id);
   }
-  // The notice may be lost, or the write stalled. The reader must then have time left for a fetch.
+  // The notification may be lost, or the write stalled. The reader must then have time left for a
+  // fetch.
   refresh({id, *point, now + std::min(settings_.lease, read.query.timeout / 2)});
 }
 
@@ -245,12 +246,13 @@ coherence::FillHeader CacheProtocol::fill(GroupId group, const coherence::Cachea
   return *fill;
 }
 
-bool CacheProtocol::send_notices(GroupId group, Index applied) {
-  const std::vector<coherence::CacheHome::OutgoingNotice> notices = home_.applied(group, applied);
-  for (const auto& [to, notice] : notices) {
-    send(to, notice);
+bool CacheProtocol::send_notifications(GroupId group, Index applied) {
+  const std::vector<coherence::CacheHome::OutgoingNotification> notifications =
+      home_.applied(group, applied);
+  for (const auto& [to, notification] : notifications) {
+    send(to, notification);
   }
-  return !notices.empty();
+  return !notifications.empty();
 }
 
 state::Done CacheProtocol::without_keeping(state::Done done) {
@@ -340,12 +342,13 @@ void CacheProtocol::handle(NodeId from, const coherence::Message& message) {
     }
     ++acknowledgements_;
     send(from, std::move(acknowledgement));
-  } else if (const auto* const notice = std::get_if<coherence::AppliedNotice>(&message)) {
+  } else if (const auto* const notification =
+                 std::get_if<coherence::AppliedNotification>(&message)) {
     {
       const coherence::CacheLockGuard held(settings_.exclusion);
-      holder_.on_notice(from, *notice);
+      holder_.on_notification(from, *notification);
     }
-    resume_refreshes(notice->group);
+    resume_refreshes(notification->group);
   } else if (const auto* const answer = std::get_if<coherence::InvalidationAck>(&message)) {
     home_.acknowledged(from, *answer);
     ports_.go_on(answer->group);

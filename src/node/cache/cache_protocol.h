@@ -87,7 +87,7 @@ class CacheProtocol final : public coherence::CacheFront {
                                            NodeId reader, coherence::CacheHome::ValueKind kind);
   // Tells the nodes with stale lines of the group which writes are included in its state at
   // `applied`. Returns true if there are such nodes. REQUIRES: CacheHome::watches().
-  [[nodiscard]] bool send_notices(GroupId group, Index applied);
+  [[nodiscard]] bool send_notifications(GroupId group, Index applied);
   // Retries the reads that wait for this node's replica of the group.
   void resume_refreshes(GroupId group);
   // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as

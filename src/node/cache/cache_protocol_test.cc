@@ -158,8 +158,8 @@ TEST_F(CacheProtocolTest, a_read_of_a_stale_line_is_served_when_the_replica_has_
   fetch_stale_line();
   read(Duration::seconds(1));
   std::string bytes;
-  coherence::encode(coherence::Message(coherence::AppliedNotice{7, kCachedGroup, Index(2), 4}),
-                    bytes);
+  coherence::encode(
+      coherence::Message(coherence::AppliedNotification{7, kCachedGroup, Index(2), 4}), bytes);
   EXPECT_TRUE(caching.on_message(kOther, bytes));
   EXPECT_EQ(printed, "first ");
   ++ports.replica;
@@ -169,7 +169,7 @@ TEST_F(CacheProtocolTest, a_read_of_a_stale_line_is_served_when_the_replica_has_
   EXPECT_FALSE(caching.has_calls());
 }
 
-TEST_F(CacheProtocolTest, a_read_of_a_stale_line_asks_the_leader_in_time_if_the_notice_is_lost) {
+TEST_F(CacheProtocolTest, a_read_asks_the_leader_in_time_if_the_notification_is_lost) {
   fetch_stale_line();
   read(Duration::millis(100));
   EXPECT_TRUE(caching.has_calls());

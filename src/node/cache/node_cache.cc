@@ -130,14 +130,14 @@ void GroupCacheGate::passed(EntrySource source, const Result<Index>& index) {
       home.proposed(group_.id(), admission.ticket, *index);
     } else {
       home.withdraw(group_.id(), admission.ticket);
-      (void)caching_.send_notices(group_.id(), group_.applied());
+      (void)caching_.send_notifications(group_.id(), group_.applied());
     }
   }
 }
 
 void GroupCacheGate::on_applied() {
   if (group_.leads() && caching_.home().watches(group_.id()) &&
-      caching_.send_notices(group_.id(), group_.applied())) {
+      caching_.send_notifications(group_.id(), group_.applied())) {
     // Readers on the followers may be waiting for their replicas to apply the same entries.
     group_.log().raft().tell_commit(context_.now);
   }
