@@ -52,14 +52,13 @@ def named(pattern, *columns):
     return {column: pattern.format(column) for column in columns}
 
 
-def growth(value, base):
-    return 100 * (value / base - 1)
+def rate_of_core(micros):
+    return 1e6 / micros
 
 
 ONE = {"": "Quorate (published)"}
 SYNC = "waits for the one disk that all nodes share"
 CORES = "all nodes and the load share the cores"
-BACKLOG = "the nodes and the load share the cores, and B's rate is near or above their capacity"
 MODES = (("unsynced", CORES), ("synced", SYNC))
 
 A_LATENCIES = {"put": (190, 780, 1250, 1750), "delete": (180, 750, 1200), "touch": (200, 800, 1300)}
@@ -109,14 +108,19 @@ B = {
     "b-rate": Table("operations a second", nodes(1, 3, 5, 7, 9), [
         *(Row(service, f"nodes{{}}_saturated_{service}_rate", published, HIGHER, CORES)
           for service, published in B_RATES.items()),
-        *(Row(f"{service}, per processor second", f"nodes{{}}_saturated_{service}_per_cpu")
-          for service in B_RATES)]),
-    "b-latency": Table("latency at B's rates, ms", nodes(1, 3), [
+        *(Row(f"{service}: processor time of the busiest node, µs",
+              f"nodes{{}}_saturated_{service}_busiest") for service in B_RATES),
+        *(Row(f"{service}, with a core for each node",
+              (rate_of_core, f"nodes{{}}_saturated_{service}_busiest"), published, None)
+          for service, published in B_RATES.items())]),
+    "b-latency": Table("latency below saturation, ms", nodes(1, 3), [
+        *(Row(f"{service}: at this rate a second", f"nodes{{}}_paced_{service}_rate", published[:2],
+              None) for service, published in B_RATES.items()),
         Row("acquire a lock, mean", "nodes{}_paced_locks_mean", (3.2, 8.3), cause=CORES),
         *(Row(f"acquire a lock, {part}", f"nodes{{}}_paced_locks_{part}", (None, published),
               cause=CORES) for part, published in (("p50", 7.2), ("p90", 12.5), ("p99", 15.8))),
-        Row("enqueue, mean", "nodes{}_paced_queue_mean", (1.5, 2.1), cause=BACKLOG),
-        Row("dequeue, mean", "nodes{}_paced_queue_dequeue", (None, 3.4), cause=BACKLOG),
+        Row("enqueue, mean", "nodes{}_paced_queue_mean", (1.5, 2.1), cause=SYNC),
+        Row("dequeue, mean", "nodes{}_paced_queue_dequeue", (None, 3.4), cause=SYNC),
         Row("cache read, mean; B's is derived from its hits and misses", "nodes{}_paced_cache_read",
             (None, 2.56), cause=CORES),
         Row("cache operations a second in that run", "nodes{}_paced_cache_rate",
@@ -148,28 +152,29 @@ B = {
         for name, what, both in (("cpu", "% of a core", (35, 68)), ("memory", "MB", (512, 890)),
                                  ("sent", "kB/s to other nodes", (11_000, 42_000)))
         for load, how, published in
-        zip(("paced", "saturated"), ("at B's rate", "saturated"), both)]),
+        zip(("paced", "saturated"), ("below saturation", "saturated"), both)]),
     "b-failure": Table("queues, when one of three nodes is killed", ONE, [
         Row("longest pause of a queue, s", "nodes3_failure_gap", (1.2,)),
         Row("lost messages", "nodes3_failure_lost", (0,), None),
         Row("messages that were delivered twice", "nodes3_failure_duplicates"),
         Row("node down: messages a second", "nodes3_failure_down_saturated_rate", (4200,), HIGHER,
             CORES),
-        Row("node down: enqueue, ms", "nodes3_failure_down_paced_mean", (8.5,), cause=BACKLOG),
+        Row("node down: enqueue, ms", "nodes3_failure_down_paced_mean", (8.5,), cause=SYNC),
+        Row("node down: at this rate a second", "nodes3_failure_down_paced_rate", (4200,), None),
         Row("restart until caught up, s", "nodes3_failure_back", (2.5,)),
         Row("afterwards: messages a second", "nodes3_failure_after_saturated_rate", (6450,), HIGHER,
             CORES),
-        Row("afterwards: enqueue, ms", "nodes3_failure_after_paced_mean", (2.3,), cause=BACKLOG),
+        Row("afterwards: enqueue, ms", "nodes3_failure_after_paced_mean", (2.3,), cause=SYNC),
+        Row("afterwards: at this rate a second", "nodes3_failure_after_paced_rate", (6450,), None),
         Row("a silent leader is replaced (D's load), s", "failover_3_paused_gap", (3.5,))]),
 }
 
 C_ROUTES = named("{}", "GET /cache", "POST /cache", "POST /lock", "POST /unlock",
                  "POST /queue/produce", "GET /queue/consume") | {"Aggregated": "all"}
-CONSUME = "a consume is two synced writes: the delivery and its acknowledgement"
 C = {
     "c-routes": Table("by route", C_ROUTES, [
-        Row("mean, ms", "locust {} mean", (3, 6, 38, 59, 8, 5, 22), cause=CONSUME),
-        Row("minimum, ms", "locust {} min", (1, 2, 8, 10, 2, 1, 1), cause=CONSUME),
+        Row("mean, ms", "locust {} mean", (3, 6, 38, 59, 8, 5, 22), cause=SYNC),
+        Row("minimum, ms", "locust {} min", (1, 2, 8, 10, 2, 1, 1), cause=SYNC),
         Row("maximum, ms", "locust {} max", (15, 22, 95, 101, 28, 18, 101),
             cause="a single request, probably delayed because Locust shares the cores"),
         Row("requests a second", "locust {} rate", (25.06, 2.62, 14.53, 14.53, 14.16, 3.93, 74.83),
@@ -182,8 +187,8 @@ C = {
         Row("all routes", "locust rate until {}", (72.4, 75.8, 76.2, 74.1, 73.9, 75.3), None)]),
     "c-nodes": Table("one node against three", nodes(1, 3), [
         Row("requests a second, without pauses", "locust unpaused {}", (200, 74.83), None),
-        Row("lock, one client, ms", "nodes{}_stage_lock", (5, 38)),
-        Row("produce, one client, ms", "nodes{}_stage_enqueue", (2, 5)),
+        Row("lock, one client, ms", "nodes{}_stage_lock", (5, 38), None),
+        Row("produce, one client, ms", "nodes{}_stage_enqueue", (2, 5), None),
         Row("cache hit, one client, ms", "nodes{}_stage_hit", (0.5, 3), None),
         Row("first read of a key, one client, ms", "nodes{}_stage_miss", (None, 12), None)]),
     "c-usage": Table("the busiest node", ONE, [
@@ -194,20 +199,21 @@ C = {
 
 D_OPERATIONS = (("register", "register a worker", (5.2, 12.8, 18.4), (5120, 4280, 3850)),
                 ("submit", "submit a task", (8.7, 17.5, 26.2), (3960, 3320, 2980)),
-                ("status", "update a status (not logged)", (4.1, 9.8, 14.7), (6250, 5240, 4720)),
-                ("query", "query a task", (3.2, 3.5, 3.8), (15_400, 42_800, 68_500)))
+                ("update", "update a status", (4.1, 9.8, 14.7), (6250, 5240, 4720)),
+                ("lookup", "query a task", (3.2, 3.5, 3.8), (15_400, 42_800, 68_500)))
 D_LOADS = ((0, (2, 3, 4), (None, 5, 8, 11)), (100, (15, 18, 20), (None, 120, 180, 240)),
            (1000, (30, 35, 40), (None, 450, 720, 980)),
            (3000, (70, 75, 80), (None, 1800, 2900, 3800)))
 D = {
-    "d-latency": Table("median latency, ms", nodes(1, 3, 5, 7), [
-        Row(what, f"operations_{{}}_{name}_p50", published, cause=CORES)
+    "d-latency": Table("median latency at 1,000 a second, ms", nodes(1, 3, 5, 7), [
+        Row(what, f"operations_{{}}_{name}_paced", published, cause=CORES)
         for name, what, published, _ in D_OPERATIONS]),
     "d-rate": Table("operations a second", nodes(1, 3, 5, 7), [
-        *(Row(what, f"operations_{{}}_{name}_rate", published, HIGHER,
-              "the leader serves all clients with one core; D spreads queries over its machines")
+        *(Row(what, f"operations_{{}}_{name}_rate", published, HIGHER, CORES)
           for name, what, _, published in D_OPERATIONS),
-        Row("query a task, per processor second", "operations_{}_query_per_cpu")]),
+        Row("query: processor time of the busiest node, µs", "operations_{}_lookup_busiest"),
+        Row("query, with a core for each node", (rate_of_core, "operations_{}_lookup_busiest"),
+            D_OPERATIONS[-1][-1], None)]),
     "d-failover": Table("failover, s", nodes(3, 5, 7), [
         Row("leader killed", "failover_{}_killed_gap", (2.4, 2.6, 2.8)),
         Row("leader cut off", "failover_{}_paused_gap", (3.1, 3.5, 3.9)),
@@ -216,7 +222,8 @@ D = {
         Row("one node restarts", "failover_{}_killed_back", (4.2, 4.5)),
         Row("all nodes restart from their disks", "recovery_{}_all_back", (12.8, 13.5)),
         Row("full state sync of an empty node", "recovery_{}_empty_back", (18.5, 24.2)),
-        Row("a leader that was cut off returns", "failover_{}_paused_back", (8.3, 10.7))]),
+        Row("a paused leader continues; D heals a split brain", "failover_{}_paused_back",
+            (8.3, 10.7), None)]),
     "d-usage": Table("the busiest node", nodes(1, 3, 5, 7), [
         *(Row(f"% of a core at {rate:,} tasks a second", f"usage_{{}}_{rate}_cpu", published, None)
           for rate, published, _ in D_LOADS),
@@ -227,32 +234,24 @@ D = {
           for tasks, published in ((0, (180, 210, 240)), (1000, (320, 350, 380)),
                                    (10_000, (780, 820, 850)), (100_000, (2400, 2600, 2700))))]),
     "d-regions": Table("three nodes", named("{} ms apart", 2, 30, 70), [
-        Row("latency of a write, ms", "r{}_write", (15.2, 42.5, 98.7)),
-        Row("writes a second, 256 clients", "r{}_rate", (3850, 1860, 820), HIGHER),
-        Row("failover, s", "r{}_failover", (2.4, 5.8, 12.3))]),
+        Row("latency of a write, ms", "r{}_write", (15.2, 42.5, 98.7), None),
+        Row("writes a second, 256 clients", "r{}_rate", (3850, 1860, 820), None),
+        Row("failover, s", "r{}_failover", (2.4, 5.8, 12.3), None)]),
     "d-clients": Table("median response time, ms",
                        named("{:,} clients", 100, 500, 1000, 5000, 10_000), [
         Row("3 nodes", "clients_3_{}_p50", (28.5, 62.3, 124.8, 582.4, 1248.6), cause=CORES),
         Row("5 nodes", "clients_5_{}_p50", (32.1, 58.7, 105.3, 385.6, 712.9), cause=CORES)]),
-    "d-batches": Table("against single tasks", named("batches of {}", 10, 50, 100, 500), [
-        Row("more tasks a second, %", (growth, "batch_3_{}_rate", "batch_3_1_rate"),
-            (65, 210, 340, 420), HIGHER),
-        Row("more latency, %", (growth, "batch_3_{}_p50", "batch_3_1_p50"), (5, 12, 18, 35),
-            cause="our base is far lower; see the next row"),
+    "d-batches": Table("one client", named("batches of {}", 1, 10, 50, 100, 500), [
+        Row("tasks a second", "batch_3_{}_rate"),
         Row("latency, ms, against D's 17.5 ms plus its percentage", "batch_3_{}_p50",
-            (18.4, 19.6, 20.7, 23.6))]),
-    "d-pool": Table("against a connection for each query", named("{} connections", 10, 50, 100), [
-        Row("more queries a second, %", (growth, "pool_3_{}_rate", "pool_3_0_rate"), (85, 240, 320),
-            HIGHER, "a new connection is cheap on loopback, and the leader's core is saturated"),
+            (17.5, 18.4, 19.6, 20.7, 23.6), None)]),
+    "d-pool": Table("at the leader", named("{} connections", 10, 50, 100), [
+        Row("queries a second", "pool_3_{}_rate"),
         Row("queries per processor second", "pool_3_{}_per_cpu")]),
     "d-compaction": Table("a snapshot after", named("{} MiB of log", 1, 2, 10) | {1024: "1 GiB"}, [
         Row("snapshots per 100,000 writes", "compaction_1_{}_snapshots", (20, 10, 2, 0), None),
         Row("memory, MB", "compaction_1_{}_memory"),
-        Row("change of memory, %", (growth, "compaction_1_{}_memory", "compaction_1_1024_memory"),
-            (-45, -40, -25), cause="the log is on disk, so there is little memory to save"),
-        Row("processor time of a write, µs (derived)", "compaction_1_{}_cpu"),
-        Row("change of processor time, %", (growth, "compaction_1_{}_cpu", "compaction_1_1024_cpu"),
-            (3, 1.5, 0.5), None)]),
+        Row("processor time of a write, µs (derived)", "compaction_1_{}_cpu")]),
 }
 
 E = {

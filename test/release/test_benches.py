@@ -104,8 +104,8 @@ def test_the_comparison_page_matches_its_recorded_results():
 
 
 def test_the_results_table_labels_a_derived_metric_and_its_missed_target():
-    row = published.Row("gain", (published.growth, "rate_{}", "base"), (50, 50), published.HIGHER,
-                        "too few cores")
+    row = published.Row("gain", (lambda rate, base: 100 * (rate / base - 1), "rate_{}", "base"),
+                        (50, 50), published.HIGHER, "too few cores")
     table = published.Table("", published.nodes(1, 3), [row])
     assert page.line_of(table, row, {"base": 10, "rate_1": 20, "rate_3": 12}) == [
         "gain (derived)", "**100** (50)", "**20** (50)", "**no** (3 nodes): too few cores"]
