@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Model of the cache protocol in docs/internals/cache.md. Needs spin. To check it:
- *   spin -a -DTERMS=2 -DL=1 cache.pml && gcc -O2 -w -DSAFETY -DBFS -DNOREDUCE -o pan pan.c && ./pan -m200000 -w25
+ *   spin -a -DTERMS=2 -DL=1 -DOTHERS=0 cache.pml && gcc -O2 -w -DSAFETY -DBFS -DNOREDUCE -o pan pan.c && ./pan -m200000 -w25
  * "errors: 0" means that no reachable state breaks a rule. Options of the first command:
  *   -DTERMS=n    terms of the group: n - 1 changes of its leader      -DL=n      length of a lease in ticks
  *   -DLIVE=1     also check that each write ends within L + 1 ticks
+ *   -DOTHERS=0   only node 2 caches      -DSTALE=0  no node refreshes      two terms need one of both to fit into memory
  *   -DBREAK=n    remove rule n of cache.md; 12 needs -DLIVE=1, 15 needs -DTERMS=3
  * The shortest counterexample, in words (repeat the options): spin -t -DTERMS=2 -DL=1 -DBREAK=7 cache.pml
  *
@@ -20,6 +21,12 @@
 #endif
 #ifndef L
 #define L 2
+#endif
+#ifndef OTHERS
+#define OTHERS 1
+#endif
+#ifndef STALE
+#define STALE 1
 #endif
 #ifndef LIVE
 #define LIVE 0
@@ -57,8 +64,8 @@ byte fill_session[3];
 
 /* ---- refreshes; the number of write w is w ---- */
 #define R 2             /* the node that refreshes */
-byte commits = 0;       /* the commit index */
-byte notification[3];         /* the index in the first notification that covers write w; 0: not sent yet */
+byte commits = 0;       /* the commit index; stays 0 without STALE */
+byte notification[3];   /* the index in the first notification that covers write w; 0: not sent yet */
 byte need = 0;          /* the newest write that has made the line stale; 0: not stale */
 byte fill_need = 0;     /* the same for the fill on its way */
 bool kept[3];           /* the node remains a holder when it has acknowledged write w */
@@ -92,7 +99,8 @@ short worlds = 1;
 /* ---- steps of a home ----
  * Every node leads other groups, too, and renews leases for their sake. */
 #define SHARES(h, n) HAS(sharers[h], n)
-#define GRANT(h, n) d_step { (h == home || CARRIES(h, n)) && (!SHARES(h, n) || (h == home && LAWFUL) || BREAK == 3) && \
+#define GRANT(h, n) d_step { (OTHERS || n == R) && \
+                             (h == home || CARRIES(h, n)) && (!SHARES(h, n) || (h == home && LAWFUL) || BREAK == 3) && \
                              (!LIVE || !OWES(n) || age == 0 || BREAK == 12) -> \
   printf("home %d: lease for node %d\n", h, n); \
   if :: session[h * 3 + n] != 1 + given[h * 3 + n] -> \
@@ -118,7 +126,7 @@ short worlds = 1;
   if :: BREAK != 7 -> NO_FILL(n) :: else fi; \
   acks[w] = acks[w] | (1 << n); late = (BREAK == 14 -> acks[1] | late : 0); TIDY }
 /* A stale line has no value, which is written as 1. */
-#define MARK(w) d_step { phase[w] == 1 && HAS(owed[w], R) && !HAS(acks[w], R) && CARRIES(home, R) -> \
+#define MARK(w) d_step { STALE && phase[w] == 1 && HAS(owed[w], R) && !HAS(acks[w], R) && CARRIES(home, R) -> \
   printf("node %d: receives the invalidation for write %d, keeps the line as stale\n", R, w); \
   if :: line[R] != 0 && from[R] == home -> line[R] = 1; RAISE(need, w) :: else -> DROP(R) fi; \
   if :: fill[R] != 0 && BREAK != 7 -> fill[R] = 1; RAISE(fill_need, w) :: else fi; \
@@ -130,7 +138,7 @@ short worlds = 1;
   printf("node %d: refreshes the line from index %d\n", R, i); \
   line[R] = 1 + (i == commits -> value : (i == 0 -> 0 : 3 - value)); need = 0 }
 #define REFILLED(w) kept[w] = kept[w] || (HAS(owed[w], R) && BREAK != 24)
-#define ANSWER(n) d_step { LAWFUL && n != home && fill[n] == 0 && (!BUSY || n == R || BREAK == 6) -> \
+#define ANSWER(n) d_step { (OTHERS || n == R) && LAWFUL && n != home && fill[n] == 0 && (!BUSY || (STALE && n == R) || BREAK == 6) -> \
   printf("home %d: answers node %d with value %d, to be kept\n", home, n, value); READ(value); \
   sharers[home] = sharers[home] | (1 << n); fill[n] = value + 1; fill_from[n] = home; fill_session[n] = 1 + given[home * 3 + n]; \
   if :: n == R && BUSY && BREAK != 6 -> fill[R] = 1; fill_need = (phase[2] != 0 -> 2 : 1); REFILLED(1); REFILLED(2) :: else fi; TIDY }
@@ -147,7 +155,7 @@ short worlds = 1;
 #define PROPOSE(w) d_step { phase[w] == 1 && up && owed[w] == 0 && (wait == 0 || BREAK == 11) -> \
   printf("home %d: proposes write %d\n", home, w); phase[w] = 2 }
 #define COMMIT(w) d_step { phase[w] == 2 && up -> printf("home %d: write %d is committed and acknowledged\n", home, w); \
-  phase[w] = 3; value = w; commits++; ENDED(w); \
+  phase[w] = 3; value = w; commits = commits + STALE; ENDED(w); \
   notification[1] = (w == 1 -> commits : notification[1]); \
   notification[2] = (notification[2] == 0 && phase[2] != 0 && (!BUSY || BREAK == 21) -> commits : notification[2]) }
 #if BREAK == 13
@@ -159,7 +167,7 @@ byte stale = 9;
 #ifndef DEPOSED
 #define DEPOSED skip
 #endif
-#define LEAVE(w) if :: phase[w] == 2 -> phase[w] = 4; value = w; commits++ \
+#define LEAVE(w) if :: phase[w] == 2 -> phase[w] = 4; value = w; commits = commits + STALE \
                     :: PENDING(w) -> phase[w] = 4; owed[w] = 0; acks[w] = 0; kept[w] = false :: else fi
 #define ANEW(h, n) given[h * 3 + n] = given[h * 3 + n] + (SHARES(h, n) && BREAK != 15)
 /* The first successor is node 0 or 1: nodes 1 and 2 are alike until then. */
