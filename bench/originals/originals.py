@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures Quorate under the loads of the five systems that it replaces. It saves the figures in
 bench/originals/results.json after each step, and then writes the tables and plots of
-docs/originals.md from that file. The machine should be idle.
+docs/originals.md and docs/originals-details.md from that file. The machine should be idle.
 """
 import argparse
 import contextlib
@@ -120,9 +120,13 @@ def main():
     results = json.loads(page.RESULTS.read_text())
     names = [name for name in STEPS if name.startswith(tuple(options.only))]
     failed = [] if options.redraw else measure(results, names, options)
-    page.PAGE.write_text(page.text_of(results))
+    for path, text in page.pages_of(results).items():
+        path.write_text(text)
     plots.draw_all(page.figures_of(results), ROOT / "docs/images")
-    print(f"\n{page.summary_of(results)}\nThe tables are in {page.PAGE.relative_to(ROOT)}.")
+    for system in sorted({name[0] for name in names}):
+        print(f"\n{system}\n{page.headlines_of(system, page.figures_of(results))}")
+    print(f"All tables are in {page.DETAILS.relative_to(ROOT)}. Check that the verdicts in "
+          f"{page.SUMMARY.relative_to(ROOT)} still hold.")
     if failed:
         sys.exit(f"bench originals: FAILED: {', '.join(failed)}; --resume repeats these steps")
 

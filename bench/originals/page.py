@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes the tables of docs/originals.md, each between <!-- NAME --> and <!-- end -->."""
+"""Writes the tables of docs/originals*.md, each between <!-- NAME --> and <!-- end -->."""
 import math
 import pathlib
 import re
 
-from published import TABLES
+from published import HEADLINES, TABLES
 
 RESULTS = pathlib.Path(__file__).resolve().with_name("results.json")
-PAGE = RESULTS.parents[2] / "docs/originals.md"
+SUMMARY = RESULTS.parents[2] / "docs/originals.md"
+DETAILS = SUMMARY.with_name("originals-details.md")
 BLOCK = re.compile(r"<!-- ([\w-]+) -->\n.*?<!-- end -->", re.S)
 BUSY_PERCENT = 10  # kernel threads take a few per cent for the bench's own I/O
 UNEXPLAINED = "the cause is not known"
@@ -29,11 +30,14 @@ def verdicts_of(table, row, figures):
             if row.better and ours is not None and theirs is not None}
 
 
+def cell_of(ours, theirs):
+    published = "" if theirs is None else f" ({theirs:,})"
+    return ("-" if ours is None else f"**{shown(ours)}**") + published
+
+
 def line_of(table, row, figures, busy=()):
     """`busy` has the names of the figures that were measured on a busy machine."""
-    cells = [("-" if ours is None else f"**{shown(ours)}**")
-             + ("" if theirs is None else f" ({theirs:,})")
-             for _, ours, theirs in table.cells(row, figures)]
+    cells = [cell_of(ours, theirs) for _, ours, theirs in table.cells(row, figures)]
     verdicts = verdicts_of(table, row, figures)
     missed = [column for column, is_met in verdicts.items() if not is_met]
     where = f" ({', '.join(map(table.columns.get, missed))})" if len(missed) < len(verdicts) else ""
@@ -49,33 +53,49 @@ def markdown(head, lines):
                    for line in (head, ["---"] * len(head), *lines))
 
 
-def summary_of(results):
-    figures, lines = figures_of(results), []
-    for system in "ABCDE":
-        verdicts = [is_met for name, table in TABLES.items() if name[0] == system.lower()
-                    for row in table.rows for is_met in verdicts_of(table, row, figures).values()]
+def headline_of(table, start, column, figures):
+    row = next(row for row in table.rows if row.what.startswith(start))
+    cells = {each: cell_of(ours, theirs) for each, ours, theirs in table.cells(row, figures)}
+    is_met = verdicts_of(table, row, figures).get(column, True)
+    return cells[column] + ("" if is_met else ": worse")
+
+
+def headlines_of(system, figures):
+    return markdown(HEADLINES[system], [[headline_of(TABLES[name], start, column, figures)
+                                         for name, start, column in HEADLINES[system].values()]])
+
+
+def runs_of(results):
+    lines = []
+    for system in HEADLINES:
         steps = [step for name, step in results.items() if name[0] == system]
         if not steps:
-            lines.append([system, "not measured", *[""] * 5])
+            lines.append([system, "not measured", *[""] * 4])
             continue
         others = max(step["other_load_percent"] for step in steps)
-        lines.append([system, f"{sum(verdicts)} of {len(verdicts)}",
+        lines.append([system,
                       *(", ".join(sorted({step[fact] for step in steps}))
                         for fact in ("machine", "size", "date")),
                       f"{sum(step['seconds'] for step in steps)} s",
                       f"{others} %" + ": **busy**" * (others > BUSY_PERCENT)])
-    return markdown(["system", "comparisons won", "machine", "mode", "date", "took",
+    return markdown(["system", "machine", "mode", "date", "took",
                      "other load, in the worst step"], lines)
 
 
-def text_of(results):
+def filled(page, blocks):
+    text = BLOCK.sub(lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
+                     page.read_text())
+    assert not blocks, f"{page.name} has no place for {list(blocks)}"
+    return text
+
+
+def pages_of(results):
+    """Returns the text of each page, by its path."""
     figures = figures_of(results)
     busy = figures_of({name: step for name, step in results.items()
                        if step["other_load_percent"] > BUSY_PERCENT})
     blocks = {name: markdown([table.title, *table.columns.values(), "beaten"],
                              [line_of(table, row, figures, busy) for row in table.rows])
-              for name, table in TABLES.items()} | {"summary": summary_of(results)}
-    text = BLOCK.sub(lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
-                     PAGE.read_text())
-    assert not blocks, f"the page has no place for {list(blocks)}"
-    return text
+              for name, table in TABLES.items()} | {"runs": runs_of(results)}
+    headlines = {system: headlines_of(system, figures) for system in HEADLINES}
+    return {SUMMARY: filled(SUMMARY, headlines), DETAILS: filled(DETAILS, blocks)}

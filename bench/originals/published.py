@@ -279,3 +279,32 @@ E = {
 }
 
 TABLES = A | B | C | D | E
+
+# The cells that the summary repeats, by heading: the table, the start of the row, and the column.
+HEADLINES = {
+    "A": {"put, µs": ("a-latency", "put, synced", 3),
+          "get at the leader, µs": ("a-reads", "get, linearizable", "3_leader"),
+          "get at a follower, µs": ("a-reads", "get, linearizable", "3_follower"),
+          "the same, cached": ("a-reads", "get through the cache", "3_follower"),
+          "the same, eventual": ("a-reads", "get, eventual", "3_follower")},
+    "B": {"locks a second": ("b-rate", "locks", 3),
+          "messages a second": ("b-rate", "queue", 3),
+          "cache operations a second": ("b-rate", "cache", 3),
+          "hit rate with uniform writes, %": ("b-cache", "hit rate with popular reads", ""),
+          "failover of a queue, s": ("b-failure", "longest pause", "")},
+    "C": {"mean, ms": ("c-routes", "mean", "Aggregated"),
+          "p99, ms": ("c-percentiles", "all routes", 99),
+          "lock, ms": ("c-routes", "mean", "POST /lock"),
+          "consume, ms": ("c-routes", "mean", "GET /queue/consume"),
+          "memory, MB": ("c-usage", "memory", "")},
+    "D": {"tasks submitted a second": ("d-rate", "submit a task", 3),
+          "status updates a second": ("d-rate", "update a status", 3),
+          "queries a second": ("d-rate", "query a task", 3),
+          "failover, s": ("d-failover", "leader killed", 3),
+          "MB with 100,000 tasks": ("d-usage", "MB with 100,000", 3)},
+    "E": {"records a second, at least once": ("e-rate", "a second", "simple"),
+          "the same with windows": ("e-rate", "a second", "stateful"),
+          "p99, at least once, ms": ("e-latency", "map and filter", 99),
+          "p99, exactly once, ms": ("e-exact", "a consumer that does not wait", 99),
+          "recovery, s": ("e-failures", "a worker is killed", "")},
+}

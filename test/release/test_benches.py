@@ -98,9 +98,16 @@ def test_a_filtered_benchmark_reports_one_table_and_the_background_load(director
     assert float(report["machine"]["other_load_percent"]) >= 0
 
 
-def test_the_comparison_page_matches_its_recorded_results():
+def test_the_comparison_pages_match_their_recorded_results():
     steps = json.loads(page.RESULTS.read_text())
-    assert page.PAGE.read_text() == page.text_of(steps), "./dev bench originals --redraw"
+    for path, text in page.pages_of(steps).items():
+        assert path.read_text() == text, "./dev bench originals --redraw"
+
+
+def test_a_headline_says_if_it_is_worse_than_the_published_figure():
+    table = published.Table("", published.nodes(1, 3, 5), [published.Row("get", "{}", (35,) * 3)])
+    assert [page.headline_of(table, "get", nodes, {"1": 1, "3": 233}) for nodes in (1, 3, 5)] == [
+        "**1** (35)", "**233** (35): worse", "- (35)"]
 
 
 def test_the_results_table_labels_a_derived_metric_and_its_missed_target():
