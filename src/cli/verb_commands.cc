@@ -39,7 +39,11 @@ namespace {
 
 // The command line uses the customary shell names for some verbs.
 constexpr std::pair<std::string_view, std::string_view> kShellWords[] = {
-    {"list", "ls"}, {"drop", "rm"}, {"getmany", "get-many"}, {"putmany", "put-many"}};
+    {"list", "ls"},
+    {"drop", "rm"},
+    {"getmany", "get-many"},
+    {"putmany", "put-many"},
+    {"resetfence", "reset-fence"}};
 
 constexpr FlagSpec kFenceFlag = {"--fence", "LOCK=TOKEN",
                                  "reject the write if a later holder of the lock has written here"};
