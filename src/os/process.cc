@@ -89,16 +89,19 @@ bool HeapTrimmer::step() {
   // The sweep first allocates large blocks, and then blocks of this size, which fit into the holes
   // left by the Slab allocator's freed 64 KiB chunks.
   constexpr size_t kSmallBlockBytes = 60 * 1024;
+  // The last blocks fit between the small objects that Asio keeps of closed TLS connections.
+  constexpr size_t kTinyBlockBytes = 16 * 1024;
   const auto page = static_cast<uintptr_t>(::sysconf(_SC_PAGESIZE));
   for (size_t bytes = 0; bytes < kStepBytes; bytes += block_bytes_) {
     const auto heap_end = reinterpret_cast<uintptr_t>(::sbrk(0));
     const auto begin = reinterpret_cast<uintptr_t>(
         blocks_.emplace_back(std::make_unique_for_overwrite<char[]>(block_bytes_)).get());
     const uintptr_t end = begin + block_bytes_;
-    // If malloc had to grow the heap, no free block of this size is left. After the large blocks,
-    // continue with small blocks. After the small blocks, the sweep is complete.
+    // If malloc had to grow the heap, no free block of this size is left. Continue with the next
+    // size.
     if (end > heap_end) {
-      return std::exchange(block_bytes_, kSmallBlockBytes) != kSmallBlockBytes;
+      const size_t next = block_bytes_ > kSmallBlockBytes ? kSmallBlockBytes : kTinyBlockBytes;
+      return std::exchange(block_bytes_, next) != kTinyBlockBytes;
     }
     const uintptr_t first = (begin + page - 1) / page * page;
     if (first + page <= end) {
