@@ -39,6 +39,9 @@ constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
 // entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
+// An error counts less than its size against the limit of a reply (ReplyWriter::weight()). With
+// more errors than this, the answer to a committed transaction might not fit into a frame.
+constexpr size_t kTransactionErrorsMax = 10'000;
 
 void reuse(std::string& buffer) {
   buffer.clear();
@@ -363,6 +366,7 @@ Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& s
   const uint64_t work_max =
       keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
   const uint64_t bytes_max = keys_.change_cost().memory_bytes + kPipelineWorkBytes;
+  size_t errors = 0;
   for (Reader reader(ran.held ? run.commands : run.otherwise);
        redis::read_command(reader, words_);) {
     if (keys_.work() > work_max) {
@@ -397,6 +401,9 @@ Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& s
     }
     ran.sizes.push_back(replies_.size() - begin);
     if (is_atomic) {
+      if (replies_[begin] == '-' && ++errors > kTransactionErrorsMax) {
+        return Status(Code::kTooLarge, "more than 10000 commands of the transaction have failed");
+      }
       continue;
     }
     const size_t bytes = reply.weight() + (session.effects == nullptr ? 0 : effects_.size());

@@ -4,7 +4,8 @@ import pathlib
 import re
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-SOURCES = ["base/limits.h", "listener/byte_budget.h", "resp/command.h", "resp/transaction.cc",
+SOURCES = ["kv/redis_executor.cc",
+           "base/limits.h", "listener/byte_budget.h", "resp/command.h", "resp/transaction.cc",
            "resp/protocol/server.h", "resp/blocked_pop.h"]
 # The beginning of each row, and the constants whose values it must show.
 ROWS = {
@@ -24,6 +25,7 @@ ROWS = {
     "the response to a read": ["kRedisReadReplyBytesMax"],
     "any other response": ["kRedisReplyBytesMax"],
     "the responses to the server commands": ["kRedisReplyBytesMax"],
+    "commands of one `MULTI` that fail": ["kTransactionErrorsMax"],
     "the keys in one response to `SCAN`": [],
     "`SCAN` cursors": ["kRespCursorBytesMax", "kRespUsedCursorsMax"],
     "the time to receive one command": ["request_timeout"],

@@ -98,6 +98,16 @@ def test_a_response_that_is_larger_than_a_frame_equals_that_of_redis(nodes, role
     assert ask(getattr(nodes, role).resp, *commands) == expected
 
 
+def test_a_transaction_whose_whole_response_does_not_fit_is_undone(nodes):
+    client = client_of(nodes.follower)
+    for _ in range(16):
+        client.xadd("{b}undone", {"field": bytes(MIB)})
+    for commands in ["XREAD STREAMS {b}undone 0"], ["GET {b}undone"] * 10_001:
+        assert b"-TOOLARGE" in ask(nodes.follower.resp, "MULTI", *commands, "DEL {b}undone",
+                                   "EXEC")[2]
+        assert client.xlen("{b}undone") == 16
+
+
 def test_the_error_beyond_the_limit_names_the_paging_command_and_is_counted(nodes):
     node = nodes.no_replica
     assert ask(node.resp, read_of(129))[2] == (b"-TOOLARGE the response would have more than "

@@ -26,9 +26,12 @@ int64_t idle_millis(const Call& call, const PendingEntry& pending) {
 // ---- reading ------------------------------------------------------------------------------------
 
 // XREAD changes nothing, so it may fill the whole reply. It is not shortened as long as it can be
-// run again with a higher limit.
-ReplyAllowance allowance_of_read(const Call& call) {
-  if (call.session.defers_large_reply) {
+// run again with a higher limit. Nor is it shortened without COUNT in a script or a transaction
+// that writes, which may go on to delete the entries that it believes it has read.
+ReplyAllowance allowance_of_read(const Call& call, bool has_count) {
+  const bool may_precede_write =
+      call.session.store != nullptr && call.reply.weight_max() <= limits::kRedisReplyBytesMax;
+  if (call.session.defers_large_reply || (may_precede_write && !has_count)) {
     return ReplyAllowance(SIZE_MAX);
   }
   ReplyAllowance allowance(call.reply.weight_max());
@@ -57,7 +60,7 @@ class XreadCommand {
 
   Call& call_;
   const bool has_group_ = call_.command.may_change();
-  ReplyAllowance allowance_ = has_group_ ? ReplyAllowance() : allowance_of_read(call_);
+  ReplyAllowance allowance_ = ReplyAllowance();
   std::optional<std::string_view> group_;
   std::string_view consumer_;
   std::optional<int64_t> timeout_millis_;
@@ -144,6 +147,9 @@ EntryId XreadCommand::read_position(size_t index) const {
 void XreadCommand::run() {
   ReplyWriter& reply = call_.reply;
   const ReplyWriter::Savepoint mark = reply.mark();
+  if (!has_group_) {
+    allowance_ = allowance_of_read(call_, count_max_ != UINT64_MAX);
+  }
   size_t served = 0;
   for (size_t index = 0; index < keys_.size(); ++index) {
     const ReplyWriter::Savepoint before = reply.mark();
