@@ -253,7 +253,7 @@ def test_the_legacy_routes_survive_closed_runs_and_a_crash(directory):
             submit(name)
         assert client.post("/v1/runs/tasks/cancel", {"tasks": [3]}).ok
         assert listed("?after=1&limit=1") == ["b/1"] and listed("?which=ended") == ["c"]
-        assert client.call("PUT", "/v1/runs/tasks-closed-1").ok  # takes the first choice of a name
+        assert client.call("PUT", "/v1/runs/tasks-closed-1").status == 400
         for path, body, name in (("cancel", {}, "a"), ("tasks", {"last": True}, "d")):
             assert client.post("/v1/runs/tasks/" + path, body).ok
             submit(name)

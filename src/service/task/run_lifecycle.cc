@@ -125,11 +125,8 @@ Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
 }
 
 void RunLifecycle::close_rolling(Run& run, const ApplyContext& context) {
-  std::string name;
-  uint64_t suffix = run.number.value();
-  do {
-    name = std::string(kClosedRunPrefix) + std::to_string(suffix++);
-  } while (!run.pool->names.emplace(name, run.number).second);
+  const std::string name = std::string(kClosedRunPrefix) + std::to_string(run.number.value());
+  run.pool->names.emplace(name, run.number);
   run.pool->names.erase(run.pool->names.find(kRollingRun));
   RunRecord record = *run.record;
   record.name = name;
@@ -296,7 +293,8 @@ Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
   if (old == nullptr) {
     return no_such_run();
   }
-  const std::string name = std::string(command.run) + "-retry-" +
+  const bool is_reserved = command.run.starts_with(kClosedRunPrefix);
+  const std::string name = std::string(is_reserved ? kRollingRun : command.run) + "-retry-" +
                            std::to_string(scheduler_.totals().last_run.next().value());
   if (name.size() > limits::kNameBytesMax) {
     return Status(Code::kTooLarge,

@@ -303,6 +303,9 @@ Result<Run*> SchedulerIndex::find_or_make(std::string_view pool, std::string_vie
   if (Run* const found = find_run(pool, name)) {
     return found;
   }
+  if (name.starts_with(kClosedRunPrefix)) {
+    return Status(Code::kInvalidArgument, "names that begin with 'tasks-closed-' are reserved");
+  }
   if (runs_.size() >= limits::kTaskRunsMax) {
     return full_of("runs");
   }
