@@ -11,7 +11,7 @@ namespace {
 // A larger batch would save little. Its reply must also be short enough for the cluster to keep it
 // for retries.
 constexpr size_t kBatchWordsMax = 1'000;
-constexpr size_t kBatchBytesMax = 64 * 1024;
+constexpr size_t kBatchBytesMax = 512 * 1024;
 
 struct RequestBatch {
   std::vector<RequestRef> parts;
@@ -56,9 +56,6 @@ void complete_parts(ClientCore& core, const Request& merged, const std::vector<R
 
 RequestRef request_of(ClientCore& core, RequestBatch batch) {
   const RequestRef first = batch.parts.front();
-  if (batch.parts.size() == 1) {
-    return first;
-  }
   const auto merged = std::make_shared<Request>();
   merged->slot = first->slot;
   merged->deadline = first->deadline;
@@ -94,6 +91,10 @@ std::vector<RequestRef> merge_requests(ClientCore& core, std::vector<RequestRef>
   std::vector<RequestBatch> batches;
   std::map<int, size_t> newest;  // the index in `batches` of each hash slot's last batch
   for (RequestRef& request : requests) {
+    if (request->waits.count() != 0) {  // it has its own connection, and so no place in the order
+      batches.emplace_back().add(std::move(request));
+      continue;
+    }
     const auto [last, is_first] = newest.try_emplace(request->slot);
     if (is_first || !batches[last->second].accepts(*request)) {
       last->second = batches.size();
@@ -102,8 +103,14 @@ std::vector<RequestRef> merge_requests(ClientCore& core, std::vector<RequestRef>
     batches[last->second].add(std::move(request));
   }
   requests.clear();
-  for (RequestBatch& batch : batches) {
-    requests.push_back(request_of(core, std::move(batch)));
+  // No call may follow a batch before its reply, so only the last calls of each slot are merged.
+  for (size_t at = 0; at < batches.size(); ++at) {
+    const std::vector<RequestRef>& parts = batches[at].parts;
+    if (parts.size() > 1 && newest.at(parts.front()->slot) == at) {
+      requests.push_back(request_of(core, std::move(batches[at])));
+    } else {
+      requests.insert(requests.end(), parts.begin(), parts.end());
+    }
   }
   return requests;
 }

@@ -3,7 +3,9 @@
 
 #include <algorithm>
 #include <boost/asio/post.hpp>
+#include <iterator>
 #include <random>
+#include <set>
 
 #include "base/hash.h"
 #include "cli/client/tls.h"
@@ -34,6 +36,13 @@ constexpr int kPauseDoublingsMax = 5;
 constexpr auto kStreamSilenceMax = std::chrono::seconds(3);
 // The maximum number of dedicated connections that stay open for later blocking calls.
 constexpr size_t kIdleLinksMax = 64;
+// The value of Request::next_try while a call waits for the reply to an earlier batch.
+constexpr Time kHeldBack = Time::max();
+
+// Returns true if the request was a part of a batch, and must now be sent by itself.
+bool is_refused_part(const RequestRef& request) {
+  return request->batch_words != 0 && request->batch_head.empty();
+}
 
 // Returns 128 random bits as text. They are the prefix of this client's idempotency keys, so that
 // no two clients use the same key.
@@ -196,8 +205,35 @@ void ClientCore::take_new() {
     const std::lock_guard lock(mutex_);
     taken.swap(new_);
   }
-  for (RequestRef& request : merge_requests(*this, std::move(taken))) {
-    request->place = under_way_.insert(under_way_.end(), request);
+  // A refused batch is sent again in parts, which later calls on its hash slot must not overtake.
+  // So these calls are held back. under_way_ begins with the batches, followed by the held calls.
+  std::set<int> busy_slots;
+  auto next = under_way_.begin();
+  for (; next != under_way_.end() && (*next)->is_merged; ++next) {
+    busy_slots.insert((*next)->slot);
+  }
+  std::vector<RequestRef> ready;
+  std::ranges::copy_if(taken, std::back_inserter(ready), is_refused_part);
+  std::erase_if(taken, is_refused_part);
+  while (next != under_way_.end() && (*next)->next_try == kHeldBack) {
+    const auto held = next++;
+    if (!busy_slots.contains((*held)->slot)) {
+      (*held)->next_try = Time();
+      ready.push_back(*held);
+      under_way_.erase(held);
+    }
+  }
+  for (RequestRef& request : taken) {
+    if (request->waits.count() == 0 && busy_slots.contains(request->slot)) {
+      request->next_try = kHeldBack;
+      request->place = under_way_.insert(next, request);
+    } else {
+      ready.push_back(std::move(request));
+    }
+  }
+  for (RequestRef& request : merge_requests(*this, std::move(ready))) {
+    const auto before = request->is_merged ? under_way_.begin() : under_way_.end();
+    request->place = under_way_.insert(before, request);
     send(request);
   }
 }
@@ -411,6 +447,12 @@ void ClientCore::end(const RequestRef& request, ParsedReply result) {
   auto done = std::move(held->done);
   held->done = nullptr;
   done(std::move(result));
+  if (held->is_merged) {
+    asio::post(loop_, [this] {
+      take_new();  // releases the calls that were held back
+      flush();
+    });
+  }
 }
 
 void ClientCore::sweep() {

@@ -9,7 +9,6 @@
 #include "clients/cpp/core.h"
 #include "clients/cpp/verbs.h"
 #include "service/queue/partition_verbs.h"
-#include "verb/check.h"
 
 namespace quorate {
 namespace {
@@ -106,7 +105,7 @@ Pending<uint64_t> send_receipts(wire::ClientCore& core, V command,
     command.receipts.push_back(*receipt);
   }
   const std::vector<std::string> words = queue_words(command);
-  if (std::same_as<V, queue::Ack> && fence == nullptr && verb::check(command).ok()) {
+  if (std::same_as<V, queue::Ack> && fence == nullptr && !messages.empty()) {
     return write_batchable(core, views_of(words), "ACK");
   }
   return wire::write_of(core, views_of(words), {command.queue, fence}, wire::as_number<uint64_t>);
@@ -187,8 +186,8 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
     own = client::words_of("queue", queue::Produce::kVerb, client::RequestFields(message));
     words.insert(words.end(), own.begin() + 1, own.end());
   }
-  // An invalid message would force the rest of its batch to be retried, which can change the order.
-  if (options.fence == nullptr && verb::check(queue::Produce{name_, {message}}).ok()) {
+  // A key or an id selects a partition, and a batch over several partitions could fail halfway.
+  if (options.fence == nullptr && options.key.empty() && options.id.empty()) {
     return write_batchable(*client_.core_, words, "PRODUCE");
   }
   return wire::write_of(*client_.core_, words, {name_, options.fence}, wire::as_number<uint64_t>);

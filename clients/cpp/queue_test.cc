@@ -89,6 +89,18 @@ TEST_F(ClusterTest, batched_queue_calls_keep_their_order_and_their_own_results) 
   EXPECT_EQ(jobs.partitions().wait().value().at(0).in_flight, 0u);
 }
 
+TEST_F(ClusterTest, a_later_send_does_not_overtake_a_refused_batch) {
+  const auto client = Client::connect({.nodes = nodes_}).value();
+  Queue jobs(*client, "ordered");
+  ASSERT_TRUE(jobs.send("first").wait().ok());
+  std::vector<Pending<uint64_t>> calls;
+  start_together(*client, [&] {
+    calls = {jobs.send("a"), jobs.send("invalid", {.priority = 10})};
+  }).wait();
+  EXPECT_EQ(jobs.send("b", {.key = "k"}).wait().value(), 3u);
+  EXPECT_EQ(calls[0].wait().value(), 2u);
+}
+
 TEST_F(ClusterTest, a_blocking_consume_does_not_block_other_calls_of_the_client) {
   const auto client = Client::connect({.nodes = nodes_}).value();
   Queue jobs(*client, "jobs");

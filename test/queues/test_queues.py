@@ -112,8 +112,21 @@ def test_a_failed_or_cancelled_call_does_not_affect_its_batch(shared, requests):
             assert await next(asyncio.as_completed(sends)) == 5
             await jobs.purge()
             assert sorted(await asyncio.gather(*sends)) == [5, 6]
+            await jobs.purge()
+            requests.clear()
+            await asyncio.gather(jobs.send("g", key="1"), jobs.send("h", id="2"))
+            assert [path for path, _ in requests].count("produce") == 2
 
     asyncio.run(work())
+
+
+def test_a_legacy_consumer_that_waits_removes_its_message(shared):
+    with queue_of(shared, "legacy") as jobs:
+        jobs.send("x", delay=0.2)
+        client = shared.running()[0].client(30)
+        assert client.get("/queue/consume/legacy?wait=20s").json()["message"]["body"] == "x"
+        assert jobs.stats()["acknowledged"] == 1
+        client.close()
 
 
 def test_the_python_client_moves_to_the_leader_of_its_queue(shared, requests):

@@ -168,6 +168,11 @@ def batch_of(messages: Iterable[Union[Text, Sent]]) -> List[Union[Text, Sent]]:
     return many(messages, "messages")
 
 
+def selects_partition(message: Union[Text, Sent]) -> bool:
+    """Such a message is not merged with others, because their batch could fail halfway."""
+    return isinstance(message, dict) and bool(message.get("key") or message.get("id"))
+
+
 def _only_dead(dead: bool) -> Query:
     return {"dead": "true"} if dead else {}
 

@@ -10,7 +10,8 @@ from .batcher import Batcher
 from .connected import Connected
 from .errors import Unavailable, UnknownOutcome
 from .keys import Options
-from .messages import Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of
+from .messages import (Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of,
+                       selects_partition)
 from .nodes import Nodes
 from .types import Fence, Text, duration, seconds
 
@@ -71,7 +72,7 @@ class Queue(Connected):
         if not messages:
             return []
         call = self._messages.send(messages, fence)
-        if fence is not None:
+        if fence is not None or any(map(selects_partition, messages)):
             return self._transport.ask(call)
         return self._sends.ask(call, messages)
 

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, AsyncIterator, Dict, Iterable, List, Opti
 
 from ..errors import Unavailable, UnknownOutcome
 from ..keys import Options
-from ..messages import Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of
+from ..messages import (Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of,
+                        selects_partition)
 from ..nodes import Nodes
 from ..types import Fence, Text, duration, seconds
 from .batcher import Batcher
@@ -52,7 +53,7 @@ class Queue(Connected):
         if not messages:
             return []
         call = self._messages.send(messages, fence)
-        if fence is not None:
+        if fence is not None or any(map(selects_partition, messages)):
             return await self._transport.ask(call)
         return await self._sends.ask(call, messages)
 

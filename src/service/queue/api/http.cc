@@ -41,22 +41,39 @@ Status send(RouteContext& context, const Request& request, const Responder& resp
   return Status::success();
 }
 
-// Responds with the message that the legacy route has removed, or with null.
-void send_removed(const RouteContext& context, const queue::ConsumeResult& delivered,
-                  const Responder& responder) {
-  send_object(responder, [&](JsonWriter& json) {
-    json.key("message");
-    if (delivered.messages.empty()) {
-      json.null();
-      return;
-    }
+// Builds the response of the legacy route: the message without its receipt, or null.
+Response legacy_response(const queue::ConsumeResult& delivered, Stamp now) {
+  Response response;
+  JsonWriter json(response.body);
+  json.begin_object().key("message");
+  if (delivered.messages.empty()) {
+    json.null();
+  } else {
     queue::ConsumeResult::Delivery shown = delivered.delivery_of(delivered.messages.front());
     shown.receipt = {};
-    JsonFieldSink sink(json, context.clock.wall());
+    JsonFieldSink sink(json, now);
     json.begin_object();
     verb::AnyAnswerRef(shown).print(sink);
     json.end_object();
-  });
+  }
+  json.end_object();
+  response.body += '\n';
+  return response;
+}
+
+void ack_and_respond(RouteContext& context, const queue::ConsumeResult& delivered,
+                     const Responder& responder) {
+  const Response response = legacy_response(delivered, context.clock.wall());
+  const queue::Receipt receipt = delivered.receipt_of(delivered.messages.front());
+  context.api.call(
+      queue::Ack{responder.request().parameter("queue"), {receipt}}, {},
+      [responder, response](const Result<queue::SettleResult>& acked, const AnswerOrigin& where) {
+        if (acked.ok()) {
+          responder.send(response);
+        } else {
+          fail_from(responder, acked.status(), where);
+        }
+      });
 }
 
 Status consume_old(RouteContext& context, const Request& request, const Responder& responder) {
@@ -66,17 +83,22 @@ Status consume_old(RouteContext& context, const Request& request, const Responde
   RETURN_IF_ERROR(call);
   RETURN_IF_ERROR(wait);
   const Instant until = *wait == Duration() ? Instant() : context.clock.now() + *wait;
-  const uint64_t waiting =
-      context.api.call(queue::Consume{.queue = request.parameter("queue"), .removes = true},
-                       {.timeout = call->timeout, .caller = call->caller, .until = until},
-                       [&context, responder](const Result<queue::ConsumeResult>& answer,
-                                             const AnswerOrigin& origin) {
-                         if (answer.ok()) {
-                           send_removed(context, *answer, responder);
-                         } else {
-                           fail_from(responder, answer.status(), origin);
-                         }
-                       });
+  // A waiting client may be gone when a message arrives. So that message is only leased at first,
+  // and can still return to the queue.
+  const bool removes = until == Instant();
+  const uint64_t waiting = context.api.call(
+      queue::Consume{.queue = request.parameter("queue"), .removes = removes},
+      {.timeout = call->timeout, .caller = call->caller, .until = until},
+      [&context, responder, removes](const Result<queue::ConsumeResult>& answer,
+                                     const AnswerOrigin& origin) {
+        if (!answer.ok()) {
+          fail_from(responder, answer.status(), origin);
+        } else if (removes || answer->messages.empty()) {
+          responder.send(legacy_response(*answer, context.clock.wall()));
+        } else {
+          ack_and_respond(context, *answer, responder);
+        }
+      });
   if (until != Instant()) {
     give_up_if_gone(context.any, waiting, responder);
   }
