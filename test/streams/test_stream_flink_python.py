@@ -283,6 +283,7 @@ def test_a_job_of_system_e_is_exact_although_a_task_manager_is_killed(site, name
     e_jobs.job_of(name, {**source, "idle": 3600}, sink).submit(
         site.node, runner=site.runner, parallel=4, interval=3, program=BINARY).close()
     job = site.job_of(name)
+    site.checkpoints(name, job, 1)  # Python has started
     site.send(source["topic"], records[:2000], 4)
     assert site.wait(name, lambda: status(site.cluster, name)["rows"] == 2000)
     assert site.wait(name, lambda: status(site.cluster, name)["rows_per_second"])
