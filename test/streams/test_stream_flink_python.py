@@ -73,7 +73,7 @@ def random_job(seeds, kafka, source="events", prefix=""):
 
 
 @pytest.mark.parametrize("count", [5, pytest.param(200, marks=pytest.mark.soak)])
-def test_most_random_jobs_of_the_builder_are_accepted(count):
+def test_random_jobs_of_the_builder_are_accepted(count):
     refusals = collections.Counter(refusal_of(random_job([seed], KAFKA).sql())
                                    for seed in range(count))
     print(f"{refusals['']} of {count} jobs were accepted: {refusals}")

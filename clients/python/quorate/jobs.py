@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 import urllib.parse
-from typing import TYPE_CHECKING, Any, Dict, Optional
+from typing import TYPE_CHECKING, Any, Dict, Optional, TypedDict
 
 from .connected import Connected
 from .errors import TimedOut
@@ -23,6 +23,12 @@ class JobFailed(Exception):
     """A job has failed. The message is its error, including the traceback of a Python function."""
 
 
+class InitialState(TypedDict, total=False):
+    """The options of SubmittedJob.submit() that choose the state with which a job starts."""
+    state_of: Optional[str]
+    savepoint: Optional[int]
+
+
 class SubmittedJob(Connected):
     def __init__(self, name: str, nodes: Nodes = "127.0.0.1:8001", *, pool: str = "default",
                  **options: Unpack[Options]) -> None:
@@ -31,12 +37,14 @@ class SubmittedJob(Connected):
         self._path = "/v1/jobs/" + urllib.parse.quote(name, safe="")
 
     def submit(self, script: str, *, parallel: int = 1, interval: Optional[float] = None,
-               state_of: Optional[str] = None, savepoint: Optional[int] = None,
-               runner: Optional[str] = None) -> None:
+               runner: Optional[str] = None, **state: Unpack[InitialState]) -> None:
         """Starts the job with an SQL script. Errors in the script appear in the status. `interval`
         is the number of seconds between checkpoints. The job starts from the newest checkpoint or
         the given `savepoint` of the job `state_of`, if that is set. With runner="flink=URL", it
         runs in Apache Flink."""
+        state_of, savepoint = state.pop("state_of", None), state.pop("savepoint", None)
+        if state:
+            raise TypeError(f"submit() has no option {', '.join(state)}")
         body = {"script": script, "parallel": parallel, "from": state_of, "savepoint": savepoint,
                 "interval": None if interval is None else duration(interval), "runner": runner}
         self._post("submit", {name: value for name, value in body.items() if value is not None})
