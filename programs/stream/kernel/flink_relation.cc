@@ -216,8 +216,12 @@ FlinkField FlinkRelation::add_bound(FlinkRole role) {
 void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
                                const FlinkFields& keys) {
   forget_window();
-  std::string call = "((SELECT *" + from() + ") " + partition_by(flink_list(keys)) +
-                     ", DESCRIPTOR(" + time.rowtime + "), ";
+  std::string partitions = flink_list(keys);
+  if (keys.size() > 1) {  // otherwise the second key would be an argument of the function
+    partitions = "(" + partitions + ")";
+  }
+  std::string call = "((SELECT *" + from() + ") " + partition_by(partitions) + ", DESCRIPTOR(" +
+                     time.rowtime + "), ";
   call += (slide > 0 && slide < size ? flink_interval(slide) + ", " : "") + flink_interval(size);
   if (slide > 0 && time.offset % slide != 0) {
     call += ", " + flink_interval((slide - time.offset % slide) % slide);
