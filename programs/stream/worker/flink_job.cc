@@ -108,7 +108,7 @@ class FlinkAttempt {
   uint64_t number_;  // the number of our last checkpoint
   FlinkRun run_;
   // These fields have Flink's latest responses about run_.
-  FlinkJobStatus status_;
+  FlinkJobStatus job_status_;
   flink::FlinkCheckpoint checkpoint_;
   flink::FlinkMetrics metrics_;
   std::string error_;
@@ -137,6 +137,11 @@ Status FlinkAttempt::ensure_current_run() {
     return Status::success();
   }
   RETURN_IF_ERROR(stop_run());
+  // A run may end by itself just before a rescale. Another run would read all input again.
+  if (run_.has_ended && !run_.was_stopped && run_.path.empty() &&
+      run_.key.submitted_at_ms == assignment_.submitted_at_ms) {
+    return Status::success();
+  }
   return start_run({assignment_.submitted_at_ms, number_, assignment_.parallel});
 }
 
@@ -212,7 +217,7 @@ Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
           .path = run_.path,
           .fingerprint = job->fingerprint,
           .marks = marks.save()};
-  status_ = {id, "", "CREATED"};
+  job_status_ = {id, "", "CREATED"};
   checkpoint_ = {};
   metrics_ = {};
   error_.clear();
@@ -295,8 +300,9 @@ Status FlinkAttempt::follow_run() {
     if (run_.was_stopped) {
       return Status(Code::kUnavailable, "the job was stopped in Flink, and will be resumed");
     }
-    if (status_.state != "FINISHED") {
-      return Status(Code::kInvalidArgument, "the job is " + status_.state + " in Flink\n" + error_);
+    if (job_status_.state != "FINISHED") {
+      return Status(Code::kInvalidArgument,
+                    "the job is " + job_status_.state + " in Flink\n" + error_);
     }
     break;
   }
@@ -322,17 +328,18 @@ Status FlinkAttempt::poll() {
       RETURN_IF_ERROR(flink_->cancel(other.id));
     }
   }
-  status_ = *job;
+  job_status_ = *job;
   const auto before = std::pair(checkpoint_.number, error_);
   RETURN_IF_ERROR(read_progress());
   if (checkpoint_.number != 0) {
     run_.path = checkpoint_.path;
     run_.has_checkpoint = true;
   }
-  run_.has_ended = status_.has_ended();
+  run_.has_ended = job_status_.has_ended();
   run_.was_stopped |= checkpoint_.is_final_savepoint;
-  if (status_.state == "FINISHED" && !checkpoint_.is_final_savepoint) {
+  if (job_status_.state == "FINISHED" && !checkpoint_.is_final_savepoint) {
     run_.path = run_.marks = "";  // Flink deletes the state of a job that has read all its input
+    run_.was_stopped = false;
   }
   if (!run_.has_ended && before == std::pair(checkpoint_.number, error_)) {
     return Status::success();
@@ -341,7 +348,7 @@ Status FlinkAttempt::poll() {
 }
 
 Status FlinkAttempt::read_progress() {
-  if (status_.has_ended()) {
+  if (job_status_.has_ended()) {
     RETURN_IF_ERROR(flink_->wait_for_fresh_responses());
   }
   const auto checkpoint = flink_->last_checkpoint(run_.id);
@@ -351,7 +358,7 @@ Status FlinkAttempt::read_progress() {
   checkpoint_ = *checkpoint;
   error_ = *error;
   const auto now = std::chrono::steady_clock::now();
-  if (status_.state == "RUNNING" && now >= metrics_due_) {
+  if (job_status_.state == "RUNNING" && now >= metrics_due_) {
     metrics_due_ = now + kFlinkMetricsInterval;
     if (const auto metrics = flink_->metrics(run_.id); metrics.ok()) {
       metrics_ = *metrics;
@@ -369,13 +376,13 @@ Status FlinkAttempt::record_forgotten_run() {
                                        "Start the job over");
   }
   run_.has_ended = true;
-  status_ = {run_.id, "", "unknown"};
+  job_status_ = {run_.id, "", "unknown"};
   return record();
 }
 
 Status FlinkAttempt::record() {
   const std::string state = verb::encoded(run_);
-  const std::string url = flink_->page_of(status_);
+  const std::string url = flink_->page_of(job_status_);
   const std::string error = error_.empty() ? "" : "the last error in Flink: " + error_;
   const auto took = Duration::millis(static_cast<int64_t>(checkpoint_.duration_ms));
   const verbs::CommitCheckpoint commit = {

@@ -86,19 +86,19 @@ Status consume_old(RouteContext& context, const Request& request, const Responde
   // A waiting client may be gone when a message arrives. So that message is only leased at first,
   // and can still return to the queue.
   const bool removes = until == Instant();
-  const uint64_t waiting = context.api.call(
-      queue::Consume{.queue = request.parameter("queue"), .removes = removes},
-      {.timeout = call->timeout, .caller = call->caller, .until = until},
-      [&context, responder, removes](const Result<queue::ConsumeResult>& answer,
-                                     const AnswerOrigin& origin) {
-        if (!answer.ok()) {
-          fail_from(responder, answer.status(), origin);
-        } else if (removes || answer->messages.empty()) {
-          responder.send(legacy_response(*answer, context.clock.wall()));
-        } else {
-          ack_and_respond(context, *answer, responder);
-        }
-      });
+  const uint64_t waiting =
+      context.api.call(queue::Consume{.queue = request.parameter("queue"), .removes = removes},
+                       {.timeout = call->timeout, .caller = call->caller, .until = until},
+                       [&context, responder, removes](const Result<queue::ConsumeResult>& answer,
+                                                      const AnswerOrigin& origin) {
+                         if (!answer.ok()) {
+                           fail_from(responder, answer.status(), origin);
+                         } else if (removes || answer->messages.empty()) {
+                           responder.send(legacy_response(*answer, context.clock.wall()));
+                         } else {
+                           ack_and_respond(context, *answer, responder);
+                         }
+                       });
   if (until != Instant()) {
     give_up_if_gone(context.any, waiting, responder);
   }
