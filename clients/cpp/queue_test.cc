@@ -48,8 +48,7 @@ TEST_F(ClusterTest, the_queue_client_encodes_commands_and_decodes_their_replies)
 }
 
 // Runs `start` on the client's I/O thread, so that the calls that it starts are batched.
-template <class Start>
-Task<> start_together(Client& client, Start start) {
+Task<> start_together(Client& client, std::function<void()> start) {
   for (const auto caller = std::this_thread::get_id(); std::this_thread::get_id() == caller;) {
     (void)co_await client.get("any");
   }

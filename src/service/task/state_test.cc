@@ -336,6 +336,7 @@ class TaskScript final : public MachineScript<State> {
   static std::string show(const CancelResult& answer) { return "cancelled " + text(answer.count); }
   static std::string show(const RerunResult& answer) { return std::string(answer.run); }
   static std::string show(const DropResult&) { return "gone"; }
+  static std::string show(const UpdateStatusResult&) { return "updated"; }
   static std::string show(const RegisterResult& answer) {
     return "instance " + text(answer.instance.value());
   }
