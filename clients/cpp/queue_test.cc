@@ -3,6 +3,7 @@
 #include "quorate/queue.h"
 
 #include <chrono>
+#include <functional>
 #include <set>
 #include <thread>
 

@@ -19,6 +19,7 @@ class Gateway:
         self.refuses = None  # statements that contain this text fail
         self.loses = None  # the next statement with this text runs, but its response is dropped
         self.is_away = False
+        self.finishes_before_stop = False  # a job reads its last row just as it is told to stop
         self.session = 1
         gateway = self
 
@@ -78,6 +79,8 @@ class Gateway:
     def answer_for_job(self, job, action):
         if action == "?mode=cancel":
             self.end("CANCELED", job)
+        elif action == "/stop" and self.finishes_before_stop:
+            self.end("FINISHED", job)
         elif action == "/stop" and (job, "RUNNING") in [one[::2] for one in self.jobs]:
             self.latest[job] = {"savepoint": {"id": 99, "checkpoint_type": "SYNC_SAVEPOINT",
                                               "external_path": f"savepoint-{int(job, 16)}"}}

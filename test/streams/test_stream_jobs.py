@@ -291,6 +291,19 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         keep(cluster)
 
 
+def test_a_rescale_does_not_repeat_a_job_that_has_finished_in_flink(tmp_path, directory):
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        wait_until(lambda: status(cluster, "pages").get("url"))
+        flink.finishes_before_stop = True
+        assert quorate(cluster, "rescale", "pages", "3").returncode == 0
+        wait_until(lambda: status(cluster, "pages")["state"] in ("finished", "failed")
+                   or len(flink.jobs) > 1)
+        assert (status(cluster, "pages")["state"], len(flink.jobs)) == ("finished", 1)
+
+
 def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
