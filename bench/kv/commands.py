@@ -31,6 +31,8 @@ LISTED = {
                                        "collection is freed by further log entries"),
     **dict.fromkeys(["LTRIM", "XTRIM"], "the removed blocks are hashed, and saved for a rollback"),
     **dict.fromkeys(["FLUSHDB", "FLUSHALL"], "each key is removed separately, with a watch event"),
+    **dict.fromkeys(["RENAME", "RENAMENX", "MOVE"], "a string is stored together with its key, "
+                                                    "so it is copied and hashed again"),
 }
 PIPELINE = 100
 # The number of values of each size. A pipeline is spread over them, so that it changes the size of
