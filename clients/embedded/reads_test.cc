@@ -49,10 +49,10 @@ bool runs_on_this_thread(Read succeeds) {
   return becomes_true([&] {
     const long before = context_switches();
     int successes = 0;
-    while (successes < 200 && succeeds()) {
+    while (successes < 10 && succeeds()) {
       ++successes;
     }
-    return successes == 200 && context_switches() - before < 10;
+    return successes == 10 && context_switches() == before;
   });
 }
 
@@ -145,6 +145,9 @@ class EmbeddedReads : public ::testing::Test {
         .directory = directory_,
         .settings = {{"resp.listen", "127.0.0.1:0"}, {"cluster.groups", "1"}}};
     nodes_ = *Database::open_cluster(options, count);
+    for (const auto& node : nodes_) {
+      ASSERT_EQ(node->wait_ready(Duration::seconds(60)), Status());
+    }
     ASSERT_TRUE(becomes_true([this] { return register_.put(*nodes_[0]); }));
   }
 
