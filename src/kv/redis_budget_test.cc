@@ -220,8 +220,8 @@ TEST_F(RedisBudgetTest, optimized_commands_are_charged_a_fixed_number_of_work_st
       {"bitcount string 3 4106", 40},
       {"bitcount string 8185 16450 bit", 16},
       {"keys *", 20},
-      {"zinter 3 small large small", 2641},
-      {"zdiff 4 large few missing small", 4138},
+      {"zinter 3 small large small", 2192},
+      {"zdiff 4 large few missing small", 3428},
       {"zintercard 3 small few small limit 1", 452}};
   for (const auto& [command, steps] : charges) {
     yielder.count = 0;  // it is called once in 256 steps

@@ -56,7 +56,7 @@ class KvRedis : public ::testing::Test {
 };
 
 TEST_F(KvRedis, a_deleted_collection_frees_its_quota_at_once_and_its_rows_incrementally) {
-  push("l", 2'500, std::string(600, 'e'));  // each has a row of its own
+  push("l", 18'000, std::string(600, 'e'));  // each has a row of its own
   EXPECT_EQ(rig_("del l"), ":1");
   EXPECT_EQ(state().usage().bytes, 0u);
   EXPECT_EQ(restored_digest(), state().digest());
