@@ -196,7 +196,7 @@ void Connection::advance() {
   do {
     advancing_ = true;
     do {
-      while (left > 0 && can_take() && (is_metered() ? take_metered() : take_next())) {
+      while (left > 0 && can_take() && (ticket_ != nullptr ? take_metered() : take_next())) {
         left = output_bytes() < output_max ? left - 1 : 0;
       }
     } while (on_pause());

@@ -20,6 +20,9 @@ constexpr Duration kSlice = Duration::millis(2);
 constexpr Duration kCostPerByte = Duration::nanos(16);
 // A password is hashed on another thread, but that competes with the loop for processors.
 constexpr Duration kPasswordCheckCost = Duration::millis(20);
+// A password may wait behind many others for that thread, so its connection gets more time. Further
+// passwords do not extend it again.
+constexpr int64_t kPasswordTimeoutFactor = 6;
 // A connection that has cost more than an ordinary login yields to the new ones of its address,
 // unless the address has time to spare.
 constexpr Duration kLoginCostMax = Duration::millis(20);
@@ -273,9 +276,13 @@ void Ticket::charge_memory(size_t bytes) {
 }
 
 void Ticket::charge_password_check() {
-  if (is_pending()) {
-    budget_->charge(*this, kPasswordCheckCost);
+  if (!is_pending()) {
+    return;
   }
+  budget_->charge(*this, kPasswordCheckCost);
+  budget_->timer_.cancel(timeout_);
+  timeout_ = budget_->timer_.start(stage_since_ + budget_->timeout() * kPasswordTimeoutFactor,
+                                   [this] { budget_->drop(*this, &DropReport::timed_out); });
 }
 
 void Ticket::log_in() {
