@@ -25,7 +25,9 @@ bool Connection::is_of_another_site(const Request& request) {
   }
   const auto origin = request.header("Origin");
   if (!origin.has_value()) {
-    return is_get && request.header("User-Agent").value_or("").starts_with("Mozilla/");
+    const std::string_view agent = request.header("User-Agent").value_or("");
+    return is_get && agent.starts_with("Mozilla/") &&
+           agent.find("PowerShell/") == std::string_view::npos;
   }
   const size_t scheme = origin->find("://");
   return scheme == std::string_view::npos ||

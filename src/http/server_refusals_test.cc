@@ -63,6 +63,7 @@ TEST_F(HttpServer, cross_origin_writes_are_refused) {
       {"Sec-Fetch-Site: none\r\n", "200", "403"},
       {"User-Agent: Mozilla/5.0 (X11)\r\n", "200", "403"},
       {"User-Agent: Mozilla/5.0 (X11)\r\nSec-Fetch-Site: same-origin\r\n", "200"},
+      {"User-Agent: Mozilla/5.0 (Windows NT) WindowsPowerShell/5.1\r\n", "200"},
       {"User-Agent: curl/7.88.1\r\n", "200"},
       {"Sec-Fetch-Site: cross-site\r\n", "403"},
       {"Sec-Fetch-Site: same-site\r\nOrigin: http://a:8001\r\n", "403"},

@@ -365,8 +365,12 @@ void Call::require_reply_room(size_t bytes) const {
   if (session.defers_large_reply && command.is_plain_read()) {
     end_like(Outcome::kLargeReply);
   }
-  fail("TOOLARGE the response would have more than " + std::to_string(reply.weight_max() >> 20) +
-       " MiB; " + std::string(paging_advice(command)));
+  std::string limit = std::to_string(reply.weight_max() >> 20) + " MiB";
+  if (session.store != nullptr && reply.weight_max() == limits::kRedisReplyBytesMax) {
+    limit += ", the limit for scripts and for requests that write";
+  }
+  fail("TOOLARGE the response would have more than " + limit + "; " +
+       std::string(paging_advice(command)));
 }
 
 void Call::end_like(Outcome outcome) {

@@ -78,7 +78,8 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
     bytes += argument.size() + kArgumentBytes;
   }
   if (bytes + all.watched_bytes > kTransactionBytesMax) {
-    return "TOOLARGE a transaction must have at most 15 MiB";
+    return "TOOLARGE a transaction must have at most 15 MiB; split it, or pipeline the commands "
+           "without MULTI";
   }
   if (!all.share.hold(bytes + all.watched_bytes)) {
     return kTransactionsBusy;
