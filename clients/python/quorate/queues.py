@@ -13,7 +13,7 @@ from .keys import Options
 from .messages import (Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of,
                        selects_partition)
 from .nodes import Nodes
-from .types import Fence, Text, duration, seconds
+from .types import Fence, Text, duration, many, seconds
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -82,7 +82,7 @@ class Queue(Connected):
         The same request first acknowledges the messages in `ack`, and skips those whose receipts
         are stale."""
         timeout, end = self._settings.timeout, time.monotonic() + seconds(wait)
-        receipts = [message.receipt for message in ack]
+        receipts = [message.receipt for message in many(ack, "ack")]
         while True:
             left = max(end - time.monotonic(), 0)
             call = self._messages.receive(limit, left, lease, fence, receipts)

@@ -11,7 +11,7 @@ from ..keys import Options
 from ..messages import (Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of,
                         selects_partition)
 from ..nodes import Nodes
-from ..types import Fence, Text, duration, seconds
+from ..types import Fence, Text, duration, many, seconds
 from .batcher import Batcher
 from .connected import Connected
 
@@ -60,7 +60,7 @@ class Queue(Connected):
     async def receive(self, limit: int = 1, *, wait: float = 0, lease: Optional[float] = None,
                       fence: Optional[Fence] = None, ack: Iterable[Message] = ()) -> List[Message]:
         timeout, end = self._settings.timeout, time.monotonic() + seconds(wait)
-        receipts = [message.receipt for message in ack]
+        receipts = [message.receipt for message in many(ack, "ack")]
         while True:
             left = max(end - time.monotonic(), 0)
             call = self._messages.receive(limit, left, lease, fence, receipts)
