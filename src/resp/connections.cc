@@ -362,9 +362,9 @@ std::string described(Connection& connection, Instant now, uint64_t id_offset = 
          number("watch", transaction.watched()) + number("qbuf", connection.input_bytes()) +
          number("qbuf-free", connection.input_room()) + " argv-mem=0 multi-mem=0" +
          number("obl", connection.output_bytes()) + " oll=0" +
-         number("omem", connection.output_bytes()) +
-         number("tot-mem", connection.input_bytes() + connection.output_bytes()) + " events=r" +
-         number("tot-cmds", client.commands()) + field("cmd", client.last_command()) +
+         number("omem", connection.output_memory_bytes()) +
+         number("tot-mem", connection.input_bytes() + connection.output_memory_bytes()) +
+         " events=r" + number("tot-cmds", client.commands()) + field("cmd", client.last_command()) +
          field("user", user_of(connection)) +
          (tracker == nullptr ? " redir=-1" : number("redir", tracker->options().redirect)) +
          field("resp", std::to_string(connection.protocol())) +
