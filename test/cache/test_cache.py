@@ -225,7 +225,7 @@ def test_statistics_are_per_region_and_per_node(shared):
         assert len(readers) >= len(each) - 1, "all but the leader of the key read by messages"
         for node in readers:
             assert node["hits"] >= 1 and node["invalidations"] >= 1
-            assert node["messages"] >= 5, "a miss, an invalidation, their responses, and a notification"
+            assert node["messages"] >= 5, "two requests with responses, and a notification"
             assert all(node[state] <= node["entries"] for state in STATES)
         assert sum(node["messages"] for node in unread.stats()["nodes"]) == 0
 
