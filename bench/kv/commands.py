@@ -29,7 +29,8 @@ LISTED = {
     "COPY": "each row is hashed for the digest, and noted for a rollback",
     **dict.fromkeys(["DEL", "UNLINK"], "the value is hashed for the digest, and a large "
                                        "collection is freed by further log entries"),
-    **dict.fromkeys(["LTRIM", "XTRIM"], "the removed blocks are hashed, and saved for a rollback"),
+    "DELIFEQ": "the expected value goes through the log, and the stored one is hashed",
+    "LTRIM": "the removed blocks are hashed, and saved for a rollback",
     **dict.fromkeys(["FLUSHDB", "FLUSHALL"], "each key is removed separately, with a watch event"),
     **dict.fromkeys(["RENAME", "RENAMENX", "MOVE"], "a string is stored together with its key, "
                                                     "so it is copied and hashed again"),
