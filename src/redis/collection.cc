@@ -22,6 +22,16 @@ constexpr size_t kBatchRowsMax = 256;
 constexpr size_t kBatchBytesMax = 64 * 1024;
 // A RowLoader sorts at most this much at a time. More rows need more searches.
 constexpr size_t kSortedBytesMax = 4 * 1024 * 1024;
+constexpr uint64_t kLongScanRows = 4'096;
+constexpr uint64_t kPrefetchedRows = 32;
+
+// The rows of a large collection are scattered over many pages. Each step of a cursor prefetches
+// one row, and in a tight loop the TLB misses of these steps overlap.
+void prefetch_rows_after(state::Table::Cursor at) {
+  for (uint64_t row = 0; row < kPrefetchedRows && at.valid(); ++row) {
+    at.next();
+  }
+}
 
 // Returns the first key after all keys with this prefix. REQUIRES: not all bytes are 0xff.
 std::string behind(std::string prefix) {
@@ -387,6 +397,9 @@ void CollectionRows::Cursor::next() {
   }
   const StoreView& view = call_->session.view;
   if (revision_ == view.revision()) {
+    if (++steps_ >= kLongScanRows && steps_ % kPrefetchedRows == 0) {
+      prefetch_rows_after(at_);
+    }
     at_.next();
   } else {
     // A change has invalidated at_. Seek to the smallest key after the current one.

@@ -95,6 +95,7 @@ class CollectionRows {
     Decoded decoded_;    // the copy that is read if the collection is compact; otherwise null
     uint64_t rank_ = 0;  // the position in decoded_
     state::Table::Cursor at_;
+    uint64_t steps_ = 0;     // how often next() has advanced at_
     uint64_t revision_ = 0;  // at_ is only valid while the store has this revision
     std::string key_;
     size_t prefix_ = 0;
