@@ -487,8 +487,12 @@ void ClientCore::sweep() {
       }
     }
   }
-  if (!asking_for_slots_ && time >= slots_due_) {
-    ask_for_slots();
+  if (slot_requests_ == 0 && time >= slots_due_) {
+    slots_due_ = time + (router_.stays() ? kNodesEvery : kSlotsEvery);
+    ask_for_slots({"KV.SLOTS"}, 0);
+    if (!router_.stays()) {
+      ask_for_slots({"KV.SLOTS", "QUEUES"}, kFirstQueueSlot);
+    }
   }
   flush();
   is_idle_ = under_way_.empty();
@@ -500,17 +504,16 @@ void ClientCore::sweep() {
   });
 }
 
-void ClientCore::ask_for_slots() {
-  asking_for_slots_ = true;
-  slots_due_ = now() + (router_.stays() ? kNodesEvery : kSlotsEvery);
+void ClientCore::ask_for_slots(const Words& command, int first_slot) {
+  ++slot_requests_;
   auto request = std::make_shared<Request>();
-  append_command({"KV.SLOTS"}, request->bytes);
+  append_command(command, request->bytes);
   request->deadline = now() + kSlotsEvery;
-  request->done = [this](const ParsedReply& reply) {
-    asking_for_slots_ = false;
+  request->done = [this, first_slot](const ParsedReply& reply) {
+    --slot_requests_;
     if (reply.ok()) {
       const std::lock_guard lock(mutex_);
-      router_.learn(*reply);
+      router_.learn(*reply, first_slot);
     }
   };
   request->place = under_way_.insert(under_way_.end(), request);

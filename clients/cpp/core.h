@@ -81,7 +81,7 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   void flush();
   void sweep();
   void probe(Request& wait);
-  void ask_for_slots();
+  void ask_for_slots(const std::vector<std::string_view>& command, int first_slot);
 
   const ClientOptions options_;
   const NodeConnection::Settings settings_;
@@ -99,7 +99,7 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   std::vector<RequestRef> resting_;  // requests that wait for their backoff
   bool is_idle_ = true;              // no call was in progress at the last sweep
   Time slots_due_;
-  bool asking_for_slots_ = false;
+  int slot_requests_ = 0;  // the number of KV.SLOTS requests in progress
 
   std::mutex mutex_;
   std::vector<RequestRef> new_;  // guarded by mutex_
@@ -208,13 +208,14 @@ Pending<T> read_of(ClientCore& core, const Words& words, std::string_view key,
 struct WriteTarget {
   std::string_view key;  // empty: any node
   const Fence* fence;
+  int first_slot = 0;  // kFirstQueueSlot if `key` is the name of a queue
 };
 
 template <class T>
 Pending<T> write_of(ClientCore& core, const Words& words, const WriteTarget& target,
                     Result<T> (*read)(Reply)) {
   const RequestWithResult<T> call(read, core.timeout());
-  call.request->slot = target.key.empty() ? -1 : slot_of(target.key);
+  call.request->slot = target.key.empty() ? -1 : target.first_slot + slot_of(target.key);
   set_command(words, target.fence, core.next_id(), *call.request);
   core.submit(call.request);
   return call.pending();

@@ -80,12 +80,18 @@ std::vector<std::string> queue_words(const V& verb) {
 
 wire::Words views_of(const std::vector<std::string>& words) { return {words.begin(), words.end()}; }
 
+int queue_slot(std::string_view name) { return wire::kFirstQueueSlot + slot_of(name); }
+
+wire::WriteTarget queue_target(std::string_view name, const Fence* fence) {
+  return {name, fence, wire::kFirstQueueSlot};
+}
+
 // Sends a QUEUE.PRODUCE or QUEUE.ACK that may become a part of a QUEUE.BATCH.
 Pending<uint64_t> write_batchable(wire::ClientCore& core, const wire::Words& words,
                                   const char* verb) {
   const wire::RequestWithResult<uint64_t> call(wire::as_number<uint64_t>, core.timeout());
   const std::string_view name = words[1];
-  call.request->slot = slot_of(name);
+  call.request->slot = queue_slot(name);
   wire::set_command(words, nullptr, core.next_id(), *call.request);
   wire::allow_batching({"QUEUE.BATCH", std::string(name), verb}, {words.begin() + 2, words.end()},
                        *call.request);
@@ -108,7 +114,8 @@ Pending<uint64_t> send_receipts(wire::ClientCore& core, V command,
   if (std::same_as<V, queue::Ack> && fence == nullptr && !messages.empty()) {
     return write_batchable(core, views_of(words), "ACK");
   }
-  return wire::write_of(core, views_of(words), {command.queue, fence}, wire::as_number<uint64_t>);
+  return wire::write_of(core, views_of(words), queue_target(command.queue, fence),
+                        wire::as_number<uint64_t>);
 }
 
 // The state of one receive() call. A request that does not wait uses the shared connection, and a
@@ -117,7 +124,7 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
  public:
   ReceiveCall(wire::ClientCore& core, std::string_view name, const ReceiveOptions& options)
       : core_(core),
-        key_slot_(slot_of(name)),
+        key_slot_(queue_slot(name)),
         words_(queue_words(queue::Consume{name, options.limit, options.lease})),
         fence_(options.fence == nullptr ? Fence() : *options.fence),
         until_(wire::after(options.wait)) {}
@@ -190,14 +197,15 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
   if (options.fence == nullptr && options.key.empty() && options.id.empty()) {
     return write_batchable(*client_.core_, words, "PRODUCE");
   }
-  return wire::write_of(*client_.core_, words, {name_, options.fence}, wire::as_number<uint64_t>);
+  return wire::write_of(*client_.core_, words, queue_target(name_, options.fence),
+                        wire::as_number<uint64_t>);
 }
 
 Pending<std::vector<uint64_t>> Queue::send_many(const std::vector<std::string>& bodies,
                                                 const Fence* fence) {
   wire::Words words = {"QUEUE.PRODUCEMANY", name_};
   words.insert(words.end(), bodies.begin(), bodies.end());
-  return wire::write_of(*client_.core_, words, {name_, fence}, as_ids);
+  return wire::write_of(*client_.core_, words, queue_target(name_, fence), as_ids);
 }
 
 Pending<Messages> Queue::receive(const ReceiveOptions& options) {
@@ -236,13 +244,13 @@ Pending<bool> Queue::configure(const QueueSettings& settings) {
                               .messages_max = settings.messages_max,
                               .paused = settings.paused,
                               .partitions = settings.partitions};
-  return wire::write_of(*client_.core_, views_of(queue_words(verb)), {name_, nullptr},
+  return wire::write_of(*client_.core_, views_of(queue_words(verb)), queue_target(name_, nullptr),
                         as_configured);
 }
 
 Pending<std::vector<QueuePartition>> Queue::partitions() {
-  return wire::read_of(*client_.core_, views_of(queue_words(queue::Partitions{name_})), name_, {},
-                       as_partitions);
+  return wire::read_at(*client_.core_, views_of(queue_words(queue::Partitions{name_})),
+                       queue_slot(name_), {}, as_partitions);
 }
 
 }  // namespace quorate

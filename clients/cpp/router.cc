@@ -6,8 +6,6 @@
 namespace quorate::wire {
 namespace {
 
-constexpr size_t kSlots = 16384;
-
 bool is_slot(const Reply& reply) {
   return reply.kind == Reply::Kind::kInteger && reply.integer >= 0 &&
          reply.integer < static_cast<int64_t>(kSlots);
@@ -59,14 +57,14 @@ size_t Router::number_of(const Address& node) {
   return number;
 }
 
-bool Router::learn(const Reply& slots) {
+bool Router::learn(const Reply& slots, int first_slot) {
   if (slots.kind != Reply::Kind::kArray || slots.items.empty() ||
       !std::all_of(slots.items.begin(), slots.items.end(), is_range)) {
     return false;
   }
   // A slot that the reply does not list keeps its last known leader, which is as good a guess as
   // any.
-  leaders_.resize(kSlots, static_cast<uint16_t>(kNodesMax));
+  leaders_.resize(kFirstQueueSlot + kSlots, static_cast<uint16_t>(kNodesMax));
   for (const Reply& range : slots.items) {
     // items[2] is the leader, and the remaining items are followers. A client that routes by slot
     // needs only the leaders. A client that sends all calls to one node (`stays_`) also records the
@@ -79,7 +77,7 @@ bool Router::learn(const Reply& slots) {
       const size_t number = number_of({node.items[0].text, std::to_string(node.items[1].integer)});
       for (int64_t slot = range.items[0].integer; at == 2 && slot <= range.items[1].integer;
            ++slot) {
-        leaders_[static_cast<size_t>(slot)] = static_cast<uint16_t>(number);
+        leaders_[static_cast<size_t>(first_slot + slot)] = static_cast<uint16_t>(number);
       }
     }
   }
@@ -90,7 +88,10 @@ size_t Router::pick(int slot, int tries) {
   if (stays_) {
     return current_;
   }
-  if (slot >= 0 && tries == 0 && !leaders_.empty()) {
+  if (tries == 0 && leaders_.empty()) {
+    return 0;  // the first calls stay in order, behind the requests for the slot maps
+  }
+  if (slot >= 0 && tries == 0) {
     const uint16_t leader = leaders_[static_cast<size_t>(slot)];
     if (leader < nodes_.size()) {
       return leader;

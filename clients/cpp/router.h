@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "clients/cpp/reply.h"
 
 namespace quorate::wire {
@@ -18,6 +19,10 @@ using Address = std::pair<std::string, std::string>;  // host and port
 // Parses "host:port" or "[host]:port". Returns nothing if the text has another form.
 [[nodiscard]] std::optional<Address> parse_address(std::string_view text);
 [[nodiscard]] std::string to_text(const Address& address);
+
+// Queues are spread over all groups, whereas a keyspace may have fewer partitions. So queues have
+// their own slot map, and the router numbers its slots after those of the keys.
+inline constexpr int kFirstQueueSlot = kSlots;
 
 class Router {
  public:
@@ -32,8 +37,8 @@ class Router {
   // A node's number is its index here. Nodes are only appended, never removed.
   [[nodiscard]] const std::vector<Address>& nodes() const { return nodes_; }
   // Updates the slot map from a reply to KV.SLOTS. Returns false and changes nothing if the reply
-  // is malformed.
-  bool learn(const Reply& slots);
+  // is malformed. `first_slot` is 0 or kFirstQueueSlot.
+  bool learn(const Reply& slots, int first_slot = 0);
   // Returns the node for an attempt: the leader of the hash slot for the first attempt, and the
   // next node in round-robin order for a retry.
   [[nodiscard]] size_t pick(int slot, int tries);

@@ -46,6 +46,16 @@ TEST(wire_router, a_call_goes_to_the_node_that_leads_its_slot) {
   EXPECT_EQ(router.nodes().size(), 3u);
 }
 
+TEST(wire_router, queues_and_keys_have_separate_slot_maps) {
+  Router router(kSeeds);
+  ASSERT_TRUE(
+      router.learn(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)}), kFirstQueueSlot));
+  ASSERT_TRUE(router.learn(array({range(0, 16383, "a", 1)})));
+  EXPECT_EQ(router.pick(16383, 0), 0u);
+  EXPECT_EQ(router.pick(kFirstQueueSlot, 0), 1u);
+  EXPECT_EQ(router.pick(kFirstQueueSlot + 16383, 0), 2u);
+}
+
 TEST(wire_router, retries_and_calls_without_a_key_go_to_the_nodes_round_robin) {
   Router router(kSeeds);
   ASSERT_TRUE(router.learn(array({range(0, 16383, "b", 2)})));
@@ -68,9 +78,10 @@ TEST(wire_router, failover_retries_all_seed_nodes_before_each_discovered_node) {
   EXPECT_EQ(visited, (std::vector<size_t>{0, 1, 2, 0, 1, 3, 0}));
 }
 
-TEST(wire_router, any_seed_is_used_while_the_slot_map_is_unknown) {
+TEST(wire_router, the_first_seed_is_used_while_the_slot_map_is_unknown) {
   Router router(kSeeds);
-  EXPECT_LT(router.pick(5, 0), 2u);
+  EXPECT_EQ(router.pick(-1, 0), 0u);
+  EXPECT_EQ(router.pick(5, 0), 0u);
   ASSERT_TRUE(router.learn(array({range(0, 9, "", 7)})));
   EXPECT_LT(router.pick(5, 0), 2u) << "a node that is found nowhere";
 }

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cstdio>
 
+#include "base/text.h"
 #include "resp/families.h"
 #include "resp/reply_target.h"
 
@@ -80,8 +81,7 @@ void write_node(const ClusterView& view, NodeId id, ReplyWriter& reply) {
   reply.array(0);
 }
 
-void run_slots(Client& client, Arguments, ReplyWriter& reply) {
-  const ClusterView view = view_of(client);
+void write_slots(const ClusterView& view, ReplyWriter& reply) {
   reply.array(view.slots.size());
   for (const SlotRangeView& slots : view.slots) {
     const std::vector<NodeId> rest = rest_of(view, slots);
@@ -93,6 +93,20 @@ void run_slots(Client& client, Arguments, ReplyWriter& reply) {
       write_node(view, id, reply);
     }
   }
+}
+
+void run_slots(Client& client, Arguments, ReplyWriter& reply) {
+  write_slots(view_of(client), reply);
+}
+
+void run_kv_slots(Client& client, Arguments arguments, ReplyWriter& reply) {
+  if (arguments.size() == 1) {
+    return write_slots(view_of(client), reply);
+  }
+  if (arguments.size() != 2 || !is_word(arguments[1], "queues")) {
+    return reply.error("ERR syntax error");
+  }
+  write_slots(client.context().topology.view(), reply);
 }
 
 // ---- SHARDS -------------------------------------------------------------------------------------
@@ -267,8 +281,9 @@ constexpr CommandSpec kClusterRows[] = {
 constexpr CommandSpec kClusterCommands[] = {
     {"cluster", -2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "A container for Redis Cluster commands.", kClusterRows},
-    {"kv.slots", 1, kEvenStale, 0, 0, 0, "kv", "0.1.0",
-     "Like CLUSTER SLOTS, but works even if the keyspace has only one partition.", run_slots},
+    {"kv.slots", -1, kEvenStale, 0, 0, 0, "kv", "0.1.0",
+     "Like CLUSTER SLOTS, even with one partition. With QUEUES, maps the names of queues.",
+     run_kv_slots},
     {"readonly", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "Accepted for compatibility. Reads are always linearizable.", in_cluster<run_readonly>},
     {"readwrite", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",

@@ -138,6 +138,28 @@ def test_the_python_client_moves_to_the_leader_of_its_queue(shared, requests):
         assert any(jobs.send("x") and requests[-1] == ("produce", port) for _ in range(500))
 
 
+def test_the_slot_map_of_queues_names_their_leaders(shared):
+    """The keyspace has one partition, so its own map has only one leader."""
+    subprocess.run([BINARY, "keyspace", "create", "single", "--node", nodes_of(shared)[0]],
+                   check=True)
+    client = redis.Redis(port=shared.running()[0].resp)
+
+    def complaint(jobs, slot):
+        ports = [leader[1] for first, last, leader, *_ in
+                 client.execute_command("KV.SLOTS", "QUEUES") if first <= slot <= last]
+        return None if ports == [shared.nodes[jobs.partitions()[0]["node"]].resp] else str(ports)
+
+    with client:
+        client.execute_command("KV.USE", "single")
+        assert len(client.execute_command("KV.SLOTS")) == 1
+        for name in (f"mapped-{number}" for number in range(10)):
+            with queue_of(shared, name) as jobs:
+                jobs.send("x")
+                shared.wait(lambda: complaint(jobs, redis.crc.key_slot(name.encode())))
+        with pytest.raises(redis.ResponseError, match="syntax error"):
+            client.execute_command("KV.SLOTS", "KEYS")
+
+
 def test_a_blocking_consume_waits_for_its_whole_timeout(shared):
     begun = time.monotonic()
     done = subprocess.run([BINARY, "queue", "consume", "by/patience", "--wait", "6s",

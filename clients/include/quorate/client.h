@@ -9,7 +9,7 @@
 // Every call starts at once and returns a Pending, which is a future (task.h). Concurrent calls are
 // batched into the same packets and Raft rounds, so for high throughput, start many calls before
 // you wait for them. Calls that one thread makes on the same key take effect in order, unless one
-// of them has to be retried.
+// of them has to be retried, or the client learns of another leader between them.
 //
 // A call goes to the leader for its key. If that node fails or is unavailable, the call is retried
 // at another node until its timeout. A write carries an idempotency key, so it is applied at most
