@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from concurrent import futures
-from typing import Any, Generic, List, Optional, Sequence, Tuple, TypeVar
+from typing import Any, Generic, List, Optional, Sequence, TypeVar
 
 from .batch import Batch, Merge
 from .calls import BatchRefused, Call
@@ -14,9 +14,20 @@ from .transport import Transport
 
 T = TypeVar("T")
 
-# A batch collects calls until the previous request has completed, but at most for this many
-# seconds, because that request may be retried until its timeout.
+# A batch collects calls until those of the previous batch have returned, but at most for this many
+# seconds, because their request may be retried until its timeout.
 _COLLECT_MAX = 0.02
+
+
+class _SharedBatch(Batch[T]):
+    """The threads of a batch wake up one by one. If the first sent its next call before the others
+    have returned, every second request of a busy client would carry only one call."""
+
+    def __init__(self, call: Call[T], items: Sequence[Any]) -> None:
+        super().__init__(call, items)
+        self.results: futures.Future[List[Optional[T]]] = futures.Future()
+        self.returned = 0
+        self.all_returned = threading.Event()
 
 
 class Batcher(Generic[T]):
@@ -29,31 +40,36 @@ class Batcher(Generic[T]):
 
     def _reset(self) -> None:
         self._lock = threading.Lock()
-        self._newest: Optional[Tuple[Batch[T], futures.Future[List[Optional[T]]]]] = None
+        self._newest: Optional[_SharedBatch[T]] = None
         self._process = os.getpid()
 
     def ask(self, call: Call[T], items: Sequence[Any]) -> T:
         if self._process != os.getpid():  # the other threads do not exist after a fork
             self._reset()
-        own: futures.Future[List[Optional[T]]] = futures.Future()
+        own = _SharedBatch(call, items)
         try:
             with self._lock:
                 previous = self._newest
-                if previous is None or previous[1].done() or not previous[0].add(call, items):
-                    batch, results = self._newest = Batch(call, items), own
+                if previous is None or previous.results.done() or not previous.add(call, items):
+                    batch = self._newest = own
                 else:
-                    batch, results = previous
+                    batch = previous
                 position = len(batch.parts) - 1
-            if results is own:
-                if previous is not None and not previous[0].is_open:
-                    futures.wait([previous[1]], _COLLECT_MAX)
-                own.set_result(self._send(batch))
+            if batch is own:
+                if previous is not None and not previous.is_open:
+                    previous.all_returned.wait(_COLLECT_MAX)
+                own.results.set_result(self._send(own))
         except BaseException as error:
-            if not own.done():
-                own.set_exception(error if isinstance(error, Error) else UnknownOutcome(
+            if not own.results.done():
+                own.results.set_exception(error if isinstance(error, Error) else UnknownOutcome(
                     "the thread that was sending the batch was interrupted"))
+            own.all_returned.set()
             raise
-        result = results.result()[position]
+        result = batch.results.result()[position]
+        with self._lock:
+            batch.returned += 1
+            if batch.returned == len(batch.parts):
+                batch.all_returned.set()
         return self._transport.ask(call) if result is None else result
 
     def _send(self, batch: Batch[T]) -> List[Optional[T]]:
