@@ -109,6 +109,10 @@ int count_literals(const Router::Route& route, const Segments& path) {
   if (route.leading > 0 && path[route.leading - 1] != pattern[route.leading - 1]) {
     return -1;
   }
+  // The routes of one service differ mostly in their last segment, such as "ack".
+  if (!is_parameter(pattern.back()) && path.back() != pattern.back()) {
+    return -1;
+  }
   const size_t extra = path.size() - pattern.size();
   int literals = 0;
   size_t at = 0;
