@@ -194,7 +194,7 @@ class ServicesBench {
       options.store = &store_;
     }
     const QueueLoadResult result = run_queue_load(options);
-    LoadMeasurement loaded{result.settled, result.seconds, result.enqueue,
+    LoadMeasurement loaded{result.settled - options.stock, result.seconds, result.enqueue,
                            [result] { return result.proof(); }};
     if (options.stock > 0) {
       loaded.details.push_back({"dequeue", mean_millis(result.dequeue), "ms"});
