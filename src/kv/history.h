@@ -15,7 +15,7 @@
 //   old values   1 MiB  kPreviousBytesMax; further old values in the same log entry are omitted
 //   key names   40 MiB  a DeleteRange of 10,000 keys with the longest possible names
 //
-// Only a transaction can add more (up to limits::kKvWorkBytesMax), by copying large values.
+// Only a transaction can add more (up to its redis::WorkBudget), by copying values.
 // Its earliest changes are then dropped, and begin() moves past them.
 #pragma once
 

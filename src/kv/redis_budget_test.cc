@@ -122,6 +122,17 @@ TEST_F(RedisBudgetTest, a_command_that_exceeds_its_step_budget_is_undone) {
                  {.kind = kAtomic});
 }
 
+// The library pottery tests the members of a HyperLogLog in this way.
+TEST_F(RedisBudgetTest, only_the_budget_limits_the_small_copies_of_a_transaction) {
+  const std::string probes = times(5'000, "copy sketch probe;pfadd probe m7;unlink probe;");
+  start({});
+  run("pfadd sketch" + numbered(5'000, " m"));
+  EXPECT_TRUE(run(probes, {.kind = kAtomic}) == times(5'000, ":1\r\n:0\r\n:1\r\n"));
+  start(kMemory);
+  run("pfadd sketch" + numbered(5'000, " m"));
+  expect_refusal("memory", probes, {.kind = kAtomic});
+}
+
 TEST_F(RedisBudgetTest, the_commands_of_a_transaction_or_a_script_share_one_step_budget) {
   start(kSteps);
   run("set text " + times(300, "0"));

@@ -363,13 +363,13 @@ Result<RedisBatchResult> RedisExecutor::perform(const RedisBatch& run,
 Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& session,
                                    redis::ReplyWriter& reply, RedisBatchResult& ran) {
   const bool is_atomic = run.kind == RedisBatch::Kind::kAtomic;
-  const uint64_t work_max =
-      keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
+  const uint64_t work_max = is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes;
+  uint64_t work = 0;
   const uint64_t bytes_max = keys_.change_cost().memory_bytes + kPipelineWorkBytes;
   size_t errors = 0;
   for (Reader reader(ran.held ? run.commands : run.otherwise);
        redis::read_command(reader, words_);) {
-    if (keys_.work() > work_max) {
+    if (work > work_max) {
       if (is_atomic) {
         ran.end = RedisBatchResult::Outcome::kTooLong;
       }
@@ -390,7 +390,11 @@ Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& s
     const bool is_last_attempt =
         is_atomic ? session.store != nullptr : session.effects != nullptr && ran.sizes.empty();
     session.defers_large_reply = run.accepts_large_reply && !is_last_attempt;
+    const uint64_t work_before = keys_.work();
     const redis::Outcome outcome = step(session, reply, ran.sizes.size());
+    if (const uint64_t added = keys_.work() - work_before; !is_atomic || added >= kLargeCopyBytes) {
+      work += added;
+    }
     if (Status limit = std::exchange(session.limit, {}); is_atomic && !limit.ok()) {
       return limit;
     }

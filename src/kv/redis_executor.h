@@ -33,6 +33,10 @@
 
 namespace quorate::kv {
 
+// Many copies below this size are a normal load, which only the redis::WorkBudget limits. A node
+// throttles larger ones, and they count against limits::kKvWorkBytesMax in a transaction.
+inline constexpr uint64_t kLargeCopyBytes = 128 * 1024;
+
 class RedisExecutor final : private KeyStore::EventPublisher {
  public:
   using MakeInterpreter = std::unique_ptr<redis::Interpreter> (*)();

@@ -30,9 +30,6 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 
 // ---- commands of Redis --------------------------------------------------------------------------
 
-// Copying a string smaller than this does not count towards throttling, because a pipeline of many
-// small copies is a normal load.
-constexpr uint64_t kLargeStringBytes = 128 * 1024;
 // The estimate cannot yield to the event loop, so it does not look up the keys of a longer command.
 // Such a command counts as copying the largest string.
 constexpr size_t kEstimatedWordsMax = 65'536;
@@ -56,7 +53,7 @@ uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now)
       // possible string. Skip those without looking up their keys.
       const redis::CopyEstimator estimate = command->copied();
       if (!parses &&
-          estimate(words, 0) + estimate(words, limits::kValueBytesMax) < kLargeStringBytes) {
+          estimate(words, 0) + estimate(words, limits::kValueBytesMax) < kv::kLargeCopyBytes) {
         continue;
       }
       if (words.size() > kEstimatedWordsMax) {
@@ -68,7 +65,7 @@ uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now)
       for (const redis::KeyUse& use : uses) {
         const uint64_t size = string_bytes(state.get_more({keyspace, use.key, false}, now));
         const uint64_t copied = std::max(estimate(words, size), parses ? size : 0);
-        if (copied >= kLargeStringBytes) {
+        if (copied >= kv::kLargeCopyBytes) {
           bytes += copied;
         }
       }
