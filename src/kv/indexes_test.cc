@@ -18,7 +18,7 @@ class KvIndexes : public ::testing::Test {
     const TableKey table_key(kShop, RecordKind::kKey, key);
     (void)indexes.plan(kShop, key, live_record(table, table_key, {}).item.value, value);
     table.put(table.locate(table_key.view()),
-              {KeyHeader(Revision(1), Revision(1), 1, expires).view(), value});
+              {KeyHeader(Revision(1), Revision(1), 1, {expires}).view(), value});
     indexes.write_planned();
   }
   bool maintain(uint64_t steps) { return indexes.maintain(kShop, {}, steps); }

@@ -243,10 +243,15 @@ Answer KeyCommandExecutor::run(const ExpireDue& command, const ApplyContext& con
   const Stamp through = std::min(command.through, context.at);
   const uint64_t max = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
   ExpireResult expired;
-  while (expired.count < max && keys_.next_expiry() != Stamp::never() && !keys_.must_stop() &&
+  uint64_t requeued = 0;
+  while (expired.count < max && expired.count + requeued < limits::kExpireItemsMax &&
+         keys_.next_expiry() != Stamp::never() && !keys_.must_stop() &&
          (keys_.next_expiry() <= through || MUTANT(ttl_ignores_stamp_order))) {
-    keys_.expire_first();
-    ++expired.count;
+    if (keys_.expire_first()) {
+      ++expired.count;
+    } else {
+      ++requeued;
+    }
     if (context.yielder != nullptr && !keys_.indexes().empty()) {
       (void)context.yielder->maybe_yield();  // an index has to parse the removed value
     }

@@ -2,6 +2,7 @@
 #include "kv/key_store.h"
 
 #include <algorithm>
+#include <bit>
 #include <map>
 
 #include "base/assert.h"
@@ -28,11 +29,11 @@ UsageDelta amount_of(std::string_view name, const KeyRecord& record, int64_t sig
           sign * has_end(record.item.expires) * stored_size(name, record)};
 }
 
-// The time at which a record of the table expires.
-Stamp expiry_of(std::string_view table_key, std::string_view record) {
+// The time under which a record of the table is in the expiry queue.
+Stamp queue_time_of(std::string_view table_key, std::string_view record) {
   const TableKeyParts parts = parts_of(table_key);
   switch (parts.kind) {
-    case RecordKind::kKey: return key_record_of(record).item.expires;
+    case RecordKind::kKey: return key_record_of(record).queued_at();
     case RecordKind::kBucket: return bucket_of(record).end;
     case RecordKind::kSpace: return is_mark(parts) ? mark_of(record).end : Stamp::never();
     case RecordKind::kIndex:
@@ -40,6 +41,37 @@ Stamp expiry_of(std::string_view table_key, std::string_view record) {
     case RecordKind::kCleanupTask: break;
   }
   return Stamp::never();
+}
+
+// Chooses how to queue a key whose expiry time becomes `expires`. A window is at most a quarter of
+// the TTL, so it never begins while the key is in steady use. It costs one more move in the end, so
+// a key only gets one if it would have covered this extension.
+KeyExpiry plan_expiry(const KeyRecord& before, Stamp expires, Stamp now) {
+  if (expires.micros() >> KeyExpiry::kTimeBits != 0 || now < Stamp() || expires <= now) {
+    return {expires};
+  }
+  const KeyExpiry kept{expires, before.window_bits};
+  if (kept.queued_at(before.item.created) == before.queued_at()) {
+    return kept;
+  }
+  const uint64_t window =
+      std::bit_floor(static_cast<uint64_t>(expires.micros() - now.micros()) / 4);
+  if (before.item.expires > expires ||
+      before.item.expires.micros() <= expires.micros() - static_cast<int64_t>(window)) {
+    return {expires};
+  }
+  return {expires, static_cast<uint8_t>(std::countr_zero(window))};
+}
+
+KeyHeader header_with(const KeyRecord& record, KeyExpiry expiry) {
+  const Item& item = record.item;
+  KeyHeader header(item.created, item.modified, item.version, expiry, record.has_fixed_header);
+  if (record.is_packed) {
+    header.set_packed(item.value_bytes);
+  }
+  header.set_fields_expire(record.fields_expire);
+  header.set_type(item.type);
+  return header;
 }
 
 void set_due(DeadlineQueue& due, std::string_view table_key, Stamp before, Stamp after) {
@@ -134,10 +166,13 @@ void KeyStore::make_room(KeyspaceId keyspace, Stamp at) {
   uint64_t freed = 0;
   for (size_t left = limits::kExpireItemsMax;
        left > 0 && due_.next() <= at && freed < limits::kValueBytesMax; --left) {
+    uint64_t bytes = 0;
     if (const std::string_view key = due_.first_item(); parts_of(key).kind == RecordKind::kKey) {
-      freed += key_record_of(*table_.find(key)).item.value_bytes;
+      bytes = key_record_of(*table_.find(key)).item.value_bytes;
     }
-    expire_first();
+    if (expire_first()) {
+      freed += bytes;
+    }
     charge_bulk_removal();
   }
 }
@@ -197,7 +232,9 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
                           .count = head.count},
                .packed = {is_packed ? value.size() : 0, handle.is_packed ? before.value_bytes : 0},
                .expires = expires});
-  set_due(due_, handle.key.view(), before.expires, expires);
+  const Revision created = before.found() ? before.created : log_.revision();
+  const KeyExpiry expiry = plan_expiry(handle, expires, log_.at());
+  set_due(due_, handle.key.view(), handle.queued_at(), expiry.queued_at(created));
   set_due(fields_due_, handle.key.view(), handle.fields_expire, key.fields_expire);
   const size_t name_bytes = before.found() ? 0 : handle.name.size();
   const auto grown =
@@ -208,8 +245,7 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
       has_end(expires) * static_cast<int64_t>(handle.name.size() + stored.size() + head.bytes) -
       has_end(before.expires) * stored_size(handle.name, handle);
   spaces_.count(handle.keyspace, {before.found() ? 0 : 1, grown, saved, ending, ending_bytes});
-  const Revision revision = log_.revision();
-  KeyHeader header(before.found() ? before.created : revision, revision, version, expires,
+  KeyHeader header(created, log_.revision(), version, expiry,
                    is_string && value.size() >= kInPlaceBytesMin);
   if (is_packed) {
     header.set_packed(value.size());
@@ -240,7 +276,7 @@ void KeyStore::patch(KeyHandle& handle, redis::StringPatches patches) {
   log_.append({.keyspace = handle.keyspace,
                .change = {.key = handle.name, .version = version, .value_omitted = true},
                .expires = before.expires});
-  const KeyHeader header(before.created, log_.revision(), version, before.expires, true);
+  const KeyHeader header(before.created, log_.revision(), version, handle.expiry(), true);
   patch_header(handle, header);
   const size_t header_bytes = header.view().size();
   uint64_t size = before.value_bytes;
@@ -312,7 +348,7 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
                           .previous = was_string ? handle.stored : std::string_view(),
                           .had_previous = was_string},
                .packed = {0, handle.is_packed ? handle.item.value_bytes : 0}});
-  set_due(due_, handle.key.view(), handle.item.expires, Stamp::never());
+  set_due(due_, handle.key.view(), handle.queued_at(), Stamp::never());
   set_due(fields_due_, handle.key.view(), handle.fields_expire, Stamp::never());
   spaces_.count(handle.keyspace, amount_of(handle.name, handle, -1));
   const bool is_indexed = plan_entries(handle, {});
@@ -336,16 +372,12 @@ void KeyStore::touch(KeyHandle& handle, Stamp expires) {
   if (item.expires == expires) {
     return;
   }
-  set_due(due_, handle.key.view(), item.expires, expires);
+  const KeyExpiry expiry = plan_expiry(handle, expires, log_.at());
+  set_due(due_, handle.key.view(), handle.queued_at(), expiry.queued_at(item.created));
   const int64_t ending = has_end(expires) - has_end(item.expires);
   spaces_.count(handle.keyspace,
                 {.expiring = ending, .expiring_bytes = ending * stored_size(handle.name, handle)});
-  KeyHeader header(item.created, item.modified, item.version, expires, handle.has_fixed_header);
-  if (handle.is_packed) {
-    header.set_packed(item.value_bytes);
-  }
-  header.set_fields_expire(handle.fields_expire);
-  header.set_type(item.type);
+  const KeyHeader header = header_with(handle, expiry);
   if (handle.has_fixed_header) {
     patch_header(handle, header);
   } else {
@@ -376,7 +408,7 @@ void KeyStore::erase(std::string_view table_key, Change::Kind kind) {
   }
   const Table::LookupHint place = table_.locate(table_key);
   ASSERT(place.found());
-  set_due(due_, table_key, expiry_of(table_key, table_.record(place)), Stamp::never());
+  set_due(due_, table_key, queue_time_of(table_key, table_.record(place)), Stamp::never());
   count_if_bucket(table_key, -1);
   table_.erase(place);
 }
@@ -387,17 +419,28 @@ void KeyStore::count_if_bucket(std::string_view table_key, int64_t sign) {
   }
 }
 
-void KeyStore::expire_first() {
+bool KeyStore::expire_first() {
   const std::string key(due_.first_item());
-  if (parts_of(key).kind == RecordKind::kKey) {
-    erase(key, Change::Kind::kExpire);
-    return;
+  if (const TableKeyParts parts = parts_of(key); parts.kind == RecordKind::kKey) {
+    KeyHandle handle(parts.keyspace, parts.name);
+    const bool is_there = locate(handle);
+    ASSERT(is_there);
+    if (handle.queued_at() == handle.item.expires) {
+      remove(handle, Change::Kind::kExpire);
+      return true;
+    }
+    set_due(due_, key, handle.queued_at(), handle.item.expires);
+    // A snapshot in progress may copy the whole record, as it does for a removal.
+    work_ += handle.logical_bytes / kRemovedPerWork;
+    patch_header(handle, header_with(handle, {handle.item.expires}));
+    return false;
   }
   due_.remove_first();
   change_cost_.charge_erase(key.size(), 0);
   count_if_bucket(key, -1);
   const bool was_there = table_.erase(key);
   ASSERT(was_there);
+  return true;
 }
 
 // ---- derived data -------------------------------------------------------------------------------
@@ -444,7 +487,7 @@ bool KeyStore::derive(std::string_view key, std::string_view record, int64_t sig
     return false;
   }
   if (!(MUTANT(undo_forgets_expiry) && sign < 0)) {
-    derive_end(due_, found.item.expires);
+    derive_end(due_, found.queued_at());
   }
   derive_end(fields_due_, found.fields_expire);
   spaces_.count(parts.keyspace, amount_of(parts.name, found, sign));
@@ -492,7 +535,7 @@ void KeyStore::check_invariants() const {
   size_t with_field_ttls = 0;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     const TableKeyParts parts = parts_of(at.key());
-    const Stamp end = expiry_of(at.key(), at.record());
+    const Stamp end = queue_time_of(at.key(), at.record());
     if (end != Stamp::never()) {
       ASSERT(due_.contains(end, at.key()));
       ++ending;

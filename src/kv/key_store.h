@@ -7,8 +7,9 @@
 //   1. An expired key counts as missing. A read skips it, and a write first removes it and logs
 //      that removal as a separate change. So no result depends on how soon the leader proposes the
 //      removal of expired keys.
-//   2. The expiry queue due_ has exactly one (expiry time, table key) pair for each key, rate limit
-//      bucket and fencing token that expires.
+//   2. The expiry queue due_ has exactly one (time, table key) pair for each key, rate limit bucket
+//      and fencing token that expires. The time is its expiry time, or for a key an earlier one
+//      (KeyExpiry). Records are still removed in the order of their expiry times.
 //   3. fields_due_ has exactly one such pair for each hash whose fields have TTLs, with the
 //      earliest expiry time of its fields.
 #pragma once
@@ -120,8 +121,9 @@ class KeyStore {
   // index record. The removal of a user's key, even an expired one, is added to the change log as
   // `kind`. REQUIRES: the record exists, and `table_key` does not point into the table.
   void erase(std::string_view table_key, Change::Kind kind);
-  // Removes the record that expires first. REQUIRES: next_expiry() is not never().
-  void expire_first();
+  // Removes the first record of the expiry queue. If that is a key which was queued early, requeues
+  // it at its expiry time instead, and returns false. REQUIRES: next_expiry() is not never().
+  bool expire_first();
   void notify(redis::KeyspaceEventClass event, std::string_view name, const KeyHandle& handle) {
     if (has_listeners()) {
       work_ += kWorkPerStep * publisher_->publish(event, name, handle);
@@ -147,6 +149,7 @@ class KeyStore {
   [[nodiscard]] bool has_listeners() const {
     return !rows_.listeners().empty() && publisher_ != nullptr;
   }
+  // No record expires before this time.
   [[nodiscard]] Stamp next_expiry() const { return due_.next(); }
   // The work that the commands of the current log entry have done so far, in the unit of copied
   // bytes. It includes writing, compressing and parsing values.

@@ -16,6 +16,7 @@
 //            bit 5     the expiry stamp of the hash's fields is present
 //            bit 6     the header has a fixed size: the first three numbers are u64, and the expiry
 //                      stamp is always present. See kInPlaceBytesMin
+//            bit 7     the expiry stamp has only 7 bytes, and KeyExpiry::window_bits u8 follows it
 //   For a collection such as a list, the value is its header (redis::CollectionHeader in
 //   redis/store.h).
 //
@@ -53,6 +54,7 @@
 #include "base/codec.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "base/prng.h"
 #include "kv/answers.h"
 #include "kv/commands.h"
 #include "kv/packed.h"
@@ -155,26 +157,51 @@ struct TableKeyParts {
 // version or TTL does not move the value. Rewriting a smaller string costs little.
 inline constexpr size_t kInPlaceBytesMin = 4 * 1024;
 
+// The expiry time of a key, and its place in the expiry queue.
+//
+// Sessions and caches extend a TTL with each use, and moving the key in the queue would cost as
+// much as the write. So such a key is queued early, at the start of the time window in which it
+// expires. It only moves when its expiry time leaves that window, or when the window begins. The
+// record has the size of the window, so a snapshot or a rollback restores the same queue.
+struct KeyExpiry {
+  // A time can have a window only if it fits into this many bits, which last until the year 4253.
+  static constexpr unsigned kTimeBits = 56;
+
+  // The windows of each key have their own offset, which is derived from the revision of its
+  // creation. Otherwise millions of keys would have to be requeued at the same moment.
+  [[nodiscard]] Stamp queued_at(Revision created) const {
+    if (window_bits == 0) {
+      return at;
+    }
+    const uint64_t shifted = static_cast<uint64_t>(at.micros()) + mix64(created.value());
+    const uint64_t early_micros = shifted % (uint64_t{1} << window_bits);
+    return Stamp::from_micros(at.micros() - static_cast<int64_t>(early_micros));
+  }
+
+  Stamp at = Stamp::never();
+  uint8_t window_bits = 0;  // a window has 2^window_bits microseconds
+};
+
 // The part of a key's record before its value.
 class KeyHeader {
  public:
-  KeyHeader(Revision created, Revision modified, uint64_t version, Stamp expires,
+  KeyHeader(Revision created, Revision modified, uint64_t version, KeyExpiry expiry,
             bool is_fixed = false) {
     if (is_fixed) {
       bytes_[size_++] = kIsFixed | kHasEnd;
       append_fixed(modified.value());
       append_fixed(modified - created);
       append_fixed(version);
-      append_stamp(expires);
+      append_expiry(expiry);
       return;
     }
-    const bool has_end = expires != Stamp::never();
+    const bool has_end = expiry.at != Stamp::never();
     bytes_[size_++] = has_end ? kHasEnd : 0;
     append(modified.value());
     append(modified - created);
     append(version);
     if (has_end) {
-      append_stamp(expires);
+      append_expiry(expiry);
     }
   }
 
@@ -202,10 +229,19 @@ class KeyHeader {
   static constexpr char kHasEnd = 1;
   static constexpr char kIsPacked = 2;
   static constexpr int kTypeShift = 2;
+  static constexpr int kTypeMask = 7;
   static constexpr char kHasFieldTtls = 32;
   static constexpr char kIsFixed = 64;
+  static constexpr uint8_t kHasWindow = 128;
 
  private:
+  void append_expiry(KeyExpiry expiry) {
+    append_stamp(expiry.at);
+    if (expiry.window_bits != 0) {
+      bytes_[0] = static_cast<char>(bytes_[0] | kHasWindow);
+      bytes_[size_ - 1] = static_cast<char>(expiry.window_bits);
+    }
+  }
   void append_stamp(Stamp stamp) { append_fixed(static_cast<uint64_t>(stamp.micros())); }
   void append_fixed(uint64_t value) {
     std::memcpy(bytes_ + size_, &value, sizeof(value));
@@ -235,7 +271,11 @@ struct KeyRecord {
   uint64_t logical_bytes = 0;
   bool is_packed = false;
   bool has_fixed_header = false;
+  uint8_t window_bits = 0;               // see KeyExpiry
   Stamp fields_expire = Stamp::never();  // see redis::KeyEntry
+
+  [[nodiscard]] KeyExpiry expiry() const { return {item.expires, window_bits}; }
+  [[nodiscard]] Stamp queued_at() const { return expiry().queued_at(item.created); }
   // The bytes that compression has saved.
   [[nodiscard]] int64_t saved() const {
     if (!is_packed) {
@@ -258,7 +298,12 @@ struct KeyRecord {
   item.created = item.modified - age;
   item.version = number();
   if ((flags & kHasEnd) != 0) {
-    item.expires = reader.stamp();
+    uint64_t micros = reader.u64();
+    if ((flags & KeyHeader::kHasWindow) != 0) {
+      record.window_bits = static_cast<uint8_t>(micros >> KeyExpiry::kTimeBits);
+      micros %= uint64_t{1} << KeyExpiry::kTimeBits;
+    }
+    item.expires = Stamp::from_micros(static_cast<int64_t>(micros));
   }
   record.is_packed = (flags & kIsPacked) != 0;
   const uint64_t value_bytes = record.is_packed ? reader.varint() : 0;
@@ -267,12 +312,13 @@ struct KeyRecord {
   record.stored = reader.rest();
   item.value = record.is_packed ? std::string_view() : record.stored;
   item.value_bytes = record.is_packed ? value_bytes : record.stored.size();
-  item.type = static_cast<redis::Type>(
-      (flags & ~(KeyHeader::kHasFieldTtls | KeyHeader::kIsFixed)) >> KeyHeader::kTypeShift);
+  item.type = static_cast<redis::Type>(flags >> KeyHeader::kTypeShift & KeyHeader::kTypeMask);
   item.count = 0;
   const bool is_valid = reader.ok() && age <= item.modified.value() && item.found() &&
                         item.value_bytes <= limits::kValueBytesMax &&
                         (!record.has_fixed_header || (flags & kHasEnd) != 0) &&
+                        ((flags & KeyHeader::kHasWindow) == 0 || record.window_bits > 0) &&
+                        record.window_bits < KeyExpiry::kTimeBits &&
                         (!has_field_ttls || item.type == redis::Type::kHash);
   if (!item.is_collection()) {
     record.logical_bytes = item.value_bytes;
