@@ -124,6 +124,14 @@ bool KeyStore::begin(const ApplyContext& context) {
   return record;
 }
 
+bool KeyStore::read(KeyHandle& handle, Stamp now) const {
+  if (!locate(handle) || has_expired(handle.item, now)) {
+    return false;
+  }
+  rows_.eviction().note_use(handle.key.view(), now);
+  return true;
+}
+
 // Looks a key up for a write. An expired key is removed here, so the write sees it as missing.
 void KeyStore::find(KeyHandle& handle, Stamp at) {
   if (spaces_.has_any_quota() && due_.next() <= at) {
@@ -139,7 +147,14 @@ void KeyStore::find_without_cleanup(KeyHandle& handle, Stamp at) {
 }
 
 // Returns true if the table has a record for the key, even an expired one.
-[[gnu::flatten]] bool KeyStore::locate(KeyHandle& handle) {
+[[gnu::flatten]] bool KeyStore::locate(KeyHandle& handle) const {
+  if (table_.is_current(handle.place)) {
+    return handle.place.found();
+  }
+  if (handle.item.found()) {
+    static_cast<KeyRecord&>(handle) = {};
+    handle.unpacked.clear();
+  }
   handle.place = table_.locate(handle.key.view());
   if (!handle.place.found()) {
     return false;
@@ -211,7 +226,6 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
   redis::CollectionHeader head;
   const bool is_valid = is_string || redis::parse_head(value, head);
   ASSERT(is_valid);
-  const redis::CollectionHeader old_head = head_of(handle);
   // Wake blocked clients if this write can be what they wait for: a new list or sorted set (BLPOP,
   // BZPOPMIN), or any change of a stream (XREAD).
   if (!is_string && (type == redis::Type::kStream || type != before.type)) {
@@ -253,12 +267,16 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
   header.set_fields_expire(key.fields_expire);
   header.set_type(type);
   const bool is_indexed = plan_entries(handle, is_string ? value : std::string_view());
-  table_.put(handle.place, {header.view(), stored});
+  if (is_string) {
+    table_.put(handle.place, {header.view(), stored});
+  } else {
+    table_.put_buffered(handle.place, {header.view(), stored});
+  }
   if (is_indexed) {
     indexes_.write_planned();
   }
-  if (old_head.id != head.id) {
-    rows_.drop(old_head);
+  if (handle.collection_id != head.id) {
+    rows_.drop({.id = handle.collection_id});
   }
   rows_.eviction().note_use(handle.key.view(), log_.at());
 }

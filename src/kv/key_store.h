@@ -47,15 +47,18 @@ inline constexpr uint64_t kBulkRemovalWork = 128;
 
 // A key that is about to be written. KeyStore::find() fills in its current record and its position
 // in the table; the record stays empty if the key is missing or has expired. If the value is
-// compressed, it reads as empty until KeyStore::open() has decompressed it.
+// compressed, it reads as empty until KeyStore::open() has decompressed it. A handle may be used
+// for many lookups, which cost nothing while no key has changed.
 struct KeyHandle : KeyRecord {
   KeyHandle(KeyspaceId space, std::string_view called)
-      : keyspace(space), name(called), key(space, RecordKind::kKey, called) {}
+      : keyspace(space),
+        key(space, RecordKind::kKey, called),
+        name(key.view().substr(key.prefix().size())) {}
   KeyHandle(const KeyHandle&) = delete;
   KeyHandle& operator=(const KeyHandle&) = delete;
   KeyspaceId keyspace;
-  std::string_view name;
   TableKey key;
+  std::string_view name;  // points into `key`
   Table::LookupHint place;
   std::string unpacked;
 };
@@ -139,6 +142,8 @@ class KeyStore {
 
   // Looks a key up for a read. Returns an empty record if the key does not exist or has expired.
   [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now) const;
+  // The same for a key that may be written next. If it returns false, ignore the handle's record.
+  [[nodiscard]] bool read(KeyHandle& handle, Stamp now) const;
   // Like KeyspaceTable::check_room(), for a write that has called find(). If expired keys may still
   // take up the room, the error is kOverloaded instead of kQuotaExceeded, so that the client
   // retries.
@@ -197,7 +202,7 @@ class KeyStore {
   }
 
  private:
-  [[nodiscard]] bool locate(KeyHandle& handle);
+  [[nodiscard]] bool locate(KeyHandle& handle) const;
   void make_room(KeyspaceId keyspace, Stamp at);
   void charge_write(const KeyHandle& handle, uint64_t new_bytes);
   void patch_header(KeyHandle& handle, const KeyHeader& header);

@@ -269,6 +269,7 @@ struct KeyRecord {
   // The size by which a change of the key is charged: the length of a string, or of the
   // type-specific fields of a collection's header. The rows of a collection are charged separately.
   uint64_t logical_bytes = 0;
+  uint64_t collection_id = 0;  // redis::CollectionHeader::id, or 0 for a string
   bool is_packed = false;
   bool has_fixed_header = false;
   uint8_t window_bits = 0;               // see KeyExpiry
@@ -329,6 +330,7 @@ struct KeyRecord {
   record.logical_bytes = head.fields.size();
   item.value = {};
   item.count = head.count;
+  record.collection_id = head.id;
   item.value_bytes += head.bytes;
   return is_valid && is_head && !record.is_packed && item.type <= redis::Type::kStream;
 }

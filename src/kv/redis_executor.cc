@@ -229,7 +229,9 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
     return replay(command, context);
   }
   const bool is_speculative = log_.is_speculating() && command.is_speculative;
-  digest_ = keys_.digest();
+  if (is_speculative) {
+    digest_ = keys_.digest();
+  }
   RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
   RedisStore store(*this, command.keyspace, context.at, &command);
   redis::BatchContext session{.view = store,
@@ -553,14 +555,25 @@ void RedisExecutor::end_speculation(Yielder* yielder) {
 
 // ---- the store ----------------------------------------------------------------------------------
 
-RedisStore::OwningKeyHandle::OwningKeyHandle(RedisStore& store, redis::DbKey at)
-    : KeyHandle(keyspace_of(store.parent_, at.db), at.key) {
-  name = key.view().substr(key.prefix().size());
-  store.keys_.find(*this, store.now_);
+KeyHandle& RedisStore::handle_of(redis::DbKey at) const {
+  const KeyspaceId database = keyspace_of(parent_, at.db);
+  if (!handle_.has_value() || handle_->keyspace != database || handle_->name != at.key) {
+    handle_.emplace(database, at.key);
+  }
+  return *handle_;
+}
+
+KeyHandle& RedisStore::find_for_write(redis::DbKey at) {
+  KeyHandle& handle = handle_of(at);
+  keys_.find(handle, now_);
+  return handle;
 }
 
 redis::KeyEntry RedisStore::find(redis::DbKey at, bool with_value) const {
-  const KeyRecord record = keys_.read(keyspace_of(parent_, at.db), at.key, now_);
+  if (at.key.size() > limits::kKeyBytesMax || !keys_.read(handle_of(at), now_)) {
+    return {};
+  }
+  const KeyRecord& record = *handle_;
   redis::KeyEntry key = record.item.as_redis_key();
   key.fields_expire = record.fields_expire;
   if (!record.is_packed) {
@@ -587,12 +600,11 @@ std::string RedisStore::keys_prefix(redis::DbIndex db) const {
 }
 
 Status RedisStore::put(redis::DbKey at, const redis::KeyEntry& key) {
-  OwningKeyHandle handle(*this, at);
-  return write(handle, key, true);
+  return write(find_for_write(at), key, true);
 }
 
 Status RedisStore::patch(redis::DbKey at, redis::StringPatches patches) {
-  OwningKeyHandle handle(*this, at);
+  KeyHandle& handle = find_for_write(at);
   if (keys_.can_patch(handle, patches)) {
     keys_.patch(handle, patches);
     return Status::success();
@@ -617,13 +629,11 @@ Status RedisStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may
 }
 
 void RedisStore::remove(redis::DbKey at, bool keeps_rows) {
-  OwningKeyHandle handle(*this, at);
-  keys_.remove(handle, Change::Kind::kDelete, keeps_rows);
+  keys_.remove(find_for_write(at), Change::Kind::kDelete, keeps_rows);
 }
 
 void RedisStore::expire(redis::DbKey at, Stamp expires) {
-  OwningKeyHandle handle(*this, at);
-  keys_.touch(handle, expires);
+  keys_.touch(find_for_write(at), expires);
 }
 
 void RedisStore::put_row(const Table::LookupHint& place, std::string_view value) {

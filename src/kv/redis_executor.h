@@ -187,11 +187,9 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] WriteCost collect_cost() override;
 
  private:
-  // A KeyHandle that owns its name, so that the name stays valid when the table changes.
-  struct OwningKeyHandle : KeyHandle {
-    OwningKeyHandle(RedisStore& store, redis::DbKey at);
-  };
-
+  // Both return the same handle for as long as commands name the same key.
+  [[nodiscard]] KeyHandle& handle_of(redis::DbKey at) const;
+  [[nodiscard]] KeyHandle& find_for_write(redis::DbKey at);
   [[nodiscard]] bool has_quota() const {
     return run_ != nullptr &&
            (keys_.spaces().has_any_quota() || run_->growth != RedisBatch::GrowthPolicy::kAny);
@@ -220,6 +218,7 @@ class RedisStore final : public redis::Store {
   uint64_t written_bytes_ =
       0;  // the size of written rows and messages, which KeyStore does not count
   uint64_t collected_work_ = 0;  // the part of work() that collect_cost() must not report
+  mutable std::optional<KeyHandle> handle_;
 };
 
 }  // namespace quorate::kv

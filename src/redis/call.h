@@ -153,6 +153,7 @@ struct BatchContext {
   // duplicates. The audit log records them.
   std::vector<std::string_view> destructive = {};
   std::vector<ScriptCallCount> script_calls = {};
+  std::string head_buffer = {};  // reused by each Collection::save()
 };
 
 enum class Outcome : uint8_t {

@@ -147,7 +147,8 @@ bool Collection::save() {
   // even then, so that remove() below can find those rows and free them.
   if (stays || (!found_ && id_ != 0)) {
     encode_fields();
-    std::string value;
+    std::string& value = call_.session.head_buffer;
+    value.clear();
     value.reserve(fields.size() + 3 * sizeof(uint64_t));
     append_head({id_, count, bytes_, fields}, value);
     call_.put(at_,

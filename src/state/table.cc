@@ -154,12 +154,20 @@ uint64_t Table::digest_of(std::string_view key, std::string_view record) {
   return digest_of_blocks(hash64(key), record);
 }
 
+uint64_t Table::digest() const {
+  if (open_ == Slab::kNone) {
+    return digest_;
+  }
+  return digest_ + digest_of(entries_.key(open_), open_record_);
+}
+
 Table::LookupHint Table::locate(std::string_view key) const {
   ++work_;
   ASSERT(key.size() <= kKeyBytesMax);
   LookupHint place;
   place.key_ = key;
   if (is_hashed(key)) {
+    place.version_ = hashed_version_;
     place.hash_ = hash_.hash(key);
     place.path_.found = hash_.find(place.hash_, key);
   } else {
@@ -170,7 +178,7 @@ Table::LookupHint Table::locate(std::string_view key) const {
 
 std::string_view Table::record(const LookupHint& place) const {
   ASSERT(place.found());
-  return entries_.record(place.path_.found);
+  return record_at(place.path_.found);
 }
 
 std::optional<std::string_view> Table::find(std::string_view key) const {
@@ -178,7 +186,7 @@ std::optional<std::string_view> Table::find(std::string_view key) const {
   if (!place.found()) {
     return std::nullopt;
   }
-  const std::string_view record = entries_.record(place.path_.found);
+  const std::string_view record = record_at(place.path_.found);
   record_steps_ += steps_for(record.size());
   return record;
 }
@@ -202,6 +210,9 @@ Table::LookupHint Table::hint_of(std::string_view key, Ref found) const {
 void Table::begin_change(const LookupHint& place, size_t record_bytes) {
   ASSERT(record_bytes <= kRecordBytesMax, "the record exceeds the table's size limit");
   record_steps_ += kChangeSteps + steps_for(place.key_.size() + record_bytes);
+  if (is_hashed(place.key_)) {
+    ++hashed_version_;
+  }
   if (freeze_ != nullptr) {
     keep_old(place);
   }
@@ -216,6 +227,47 @@ void Table::put(const LookupHint& place, const RecordParts& record) {
     replace(place, record);
   } else {
     order_.insert(add_entry(place, record), place.path_);
+  }
+}
+
+void Table::put_buffered(const LookupHint& place, const RecordParts& record) {
+  ASSERT(is_hashed(place.key_));
+  if (!place.found() || record.size() > Slab::kSmallBytesMax) {
+    return put(place, record);
+  }
+  begin_change(place, record.size());
+  const Ref ref = place.path_.found;
+  if (ref == open_) {
+    bytes_ -= open_record_.size();
+  } else {
+    close_record();
+    if (ref != last_buffered_) {
+      last_buffered_ = replace(place, record);
+      return;
+    }
+    discard_record(ref, hash64(place.key_));
+    open_ = ref;
+  }
+  open_record_.clear();
+  open_record_.append(record.head).append(record.body);
+  bytes_ += record.size();
+}
+
+// Writes the open record, if there is one, to its entry. Hints for other keys stay valid.
+Ref Table::close_record() {
+  if (open_ == Slab::kNone) {
+    return Slab::kNone;
+  }
+  return replace(hint_of(entries_.key(open_), open_), {open_record_, {}});
+}
+
+void Table::discard_record(Ref ref, uint64_t key_hash) {
+  const std::string_view old = record_at(ref);
+  bytes_ -= old.size();
+  if (ref == open_) {
+    open_ = Slab::kNone;
+  } else {
+    digest_ -= digest_of_blocks(key_hash, old);
   }
 }
 
@@ -242,21 +294,24 @@ Ref Table::add_entry(const LookupHint& place, const RecordParts& record) {
   return ref;
 }
 
-void Table::replace(const LookupHint& place, const RecordParts& record) {
-  const std::string_view old = entries_.record(place.path_.found);
+Ref Table::replace(const LookupHint& place, const RecordParts& record) {
   const uint64_t key_hash = hash64(place.key_);
-  digest_ -= digest_of_blocks(key_hash, old);
-  bytes_ -= old.size();
   Ref ref = place.path_.found;
+  discard_record(ref, key_hash);
   if (!entries_.assign(ref, record)) {
     ref = entries_.make(place.key_, record);
     move_entry(place, ref);
   }
   digest_ += digest_of_blocks(key_hash, entries_.record(ref));
   bytes_ += record.size();
+  return ref;
 }
 
 void Table::patch(LookupHint& place, const RecordPatch& change) {
+  ++hashed_version_;
+  if (place.path_.found == open_) {
+    place.path_.found = close_record();
+  }
   const std::string_view old = record(place);
   const size_t end = change.offset + change.bytes.size();
   ASSERT(end <= change.record_bytes && change.record_bytes <= kRecordBytesMax);
@@ -312,10 +367,9 @@ void Table::erase_all(std::span<const Cursor> entries) {
 }
 
 void Table::remove_entry(const LookupHint& place) {
-  const std::string_view old = record(place);
-  begin_change(place, old.size());
-  digest_ -= digest_of(place.key_, old);
-  bytes_ -= place.key_.size() + old.size();
+  begin_change(place, record(place).size());
+  discard_record(place.path_.found, hash64(place.key_));
+  bytes_ -= place.key_.size();
   if (is_hashed(place.key_)) {
     hash_.erase(place.hash_, place.path_.found);
   }
@@ -351,9 +405,13 @@ void Table::clear() {
   entries_.clear();
   bytes_ = 0;
   digest_ = 0;
+  open_ = Slab::kNone;
+  ++hashed_version_;
 }
 
 void Table::compact() {
+  ++hashed_version_;
+  close_record();
   entries_.compact([this](Ref from, Ref to) {
     const std::string_view key = entries_.key(to);
     if (order_.replace(from, to) && is_hashed(key)) {
@@ -377,7 +435,7 @@ std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {
   freeze_ = std::make_unique<SnapshotState>();
   freeze_->aside = std::make_unique<Table>(unhashed_);
   freeze_->count = size();
-  freeze_->digest = digest_;
+  freeze_->digest = digest();
   for (Cursor at = last(); at.valid() && !at.key().empty(); at = before(at.key().substr(0, 1))) {
     freeze_->last_keys[static_cast<uint8_t>(at.key().front())] = at.key();
   }
@@ -504,17 +562,17 @@ void Table::check_invariants() const {
   order_.check_invariants();
   entries_.check_invariants();
   size_t hashed = 0;
-  uint64_t digest = 0;
+  uint64_t hashes = 0;
   uint64_t bytes = 0;
   for (Cursor cursor = first(); cursor.valid(); cursor.next()) {
     ASSERT(locate(cursor.key()).found());
     if (is_hashed(cursor.key())) {
       ++hashed;
     }
-    digest += digest_of(cursor.key(), cursor.record());
+    hashes += digest_of(cursor.key(), cursor.record());
     bytes += cursor.key().size() + cursor.record().size();
   }
-  ASSERT(hashed == hash_.size() && digest == digest_ && bytes == bytes_);
+  ASSERT(hashed == hash_.size() && hashes == digest() && bytes == bytes_);
 }
 
 void UndoJournal::add(std::string_view key, std::optional<std::string_view> record) {

@@ -8,7 +8,8 @@
 //   - a snapshot is written in chunks while the table changes (copy-on-write): before an entry
 //     that the snapshot has not reached is changed, its old record is saved in a side table;
 //   - the digest is updated with each change and does not depend on the order of the changes;
-//   - a part of a record can be changed at a cost that does not depend on the rest (patch()).
+//   - a part of a record can be changed at a cost that does not depend on the rest (patch());
+//   - a record that is rewritten many times in a row is stored and hashed once (put_buffered()).
 //
 // Invariants:
 //   1. digest() is the sum of one hash for each block of each record; 0 for an empty table.
@@ -109,10 +110,16 @@ class Table {
     friend class Table;
     std::string_view key_;
     uint64_t hash_ = 0;
+    uint64_t version_ = 0;           // hashed_version_ at a lookup in the hash index
     OrderedIndex::SearchPath path_;  // after a lookup in the hash index, only `found` is set
   };
 
   [[nodiscard]] LookupHint locate(std::string_view key) const;
+  // True if `place` and the view of its record are certain to be still valid. For a key in the hash
+  // index, they outlast the changes of all keys that are not.
+  [[nodiscard]] bool is_current(const LookupHint& place) const {
+    return place.version_ == hashed_version_;
+  }
   // Prefetches the hash bucket of `key` for a later locate(). Returns a hint that can be passed to
   // prefetch_entry() a little later, to fetch the entry itself.
   [[nodiscard]] uint64_t prefetch(std::string_view key) const {
@@ -143,6 +150,10 @@ class Table {
   // Inserts or replaces a record. `record` must not point into the table.
   void put(const LookupHint& place, const RecordParts& record);
   void put(std::string_view key, std::string_view record) { put(locate(key), {record, {}}); }
+  // Like put(), for a small record that is often rewritten with a new size, such as the header of a
+  // list. From the second call in a row for one key, the record is "open": it stays in a buffer
+  // until a call for another key. No reader can tell the difference. REQUIRES: the key is hashed.
+  void put_buffered(const LookupHint& place, const RecordParts& record);
   // Changes part of a record in place, and keeps `place` valid. Only the first change that a
   // snapshot in progress must not see copies the whole record. REQUIRES: place.found(), the bytes
   // do not point into the table, and the record does not shrink while a journal is set.
@@ -164,7 +175,7 @@ class Table {
     Cursor() = default;  // not valid
     [[nodiscard]] bool valid() const { return at_.valid(); }
     [[nodiscard]] std::string_view key() const { return table_->entries_.key(at_.ref()); }
-    [[nodiscard]] std::string_view record() const { return table_->entries_.record(at_.ref()); }
+    [[nodiscard]] std::string_view record() const { return table_->record_at(at_.ref()); }
     void next() {
       ++table_->work_;
       table_->entries_.prefetch(at_.ref_ahead());
@@ -221,7 +232,7 @@ class Table {
   // The part of memory_bytes() that the entries and indexes use now. It leaves out free blocks, and
   // the old records that a snapshot needs.
   [[nodiscard]] size_t used_bytes() const;
-  [[nodiscard]] uint64_t digest() const { return digest_; }
+  [[nodiscard]] uint64_t digest() const;
   // Counts lookups and cursor steps, so that tests can detect a command that does too much work
   // (kCommandWorkMax). The count is not part of the replicated state.
   [[nodiscard]] uint64_t work() const { return work_; }
@@ -293,13 +304,23 @@ class Table {
   [[nodiscard]] bool is_hashed(std::string_view key) const {
     return key.empty() || key.front() != unhashed_;
   }
+  [[nodiscard]] std::string_view record_at(Ref ref) const {
+    if (ref == open_) {
+      return open_record_;
+    }
+    return entries_.record(ref);
+  }
   void keep_old(const LookupHint& place);
   [[nodiscard]] LookupHint hint_of(std::string_view key, Ref found) const;
   void begin_change(const LookupHint& place, size_t record_bytes);
   // These two leave the ordered index to their caller, which must also free a removed entry.
   [[nodiscard]] Ref add_entry(const LookupHint& place, const RecordParts& record);
   void remove_entry(const LookupHint& place);
-  void replace(const LookupHint& place, const RecordParts& record);
+  // Subtracts a record that is about to be replaced or erased from the size and the digest.
+  void discard_record(Ref ref, uint64_t key_hash);
+  // These two return the entry, which may have moved.
+  Ref replace(const LookupHint& place, const RecordParts& record);
+  Ref close_record();
   void move_entry(const LookupHint& place, Ref target);
   [[nodiscard]] Status restore_header();
   [[nodiscard]] Status restore_entries();
@@ -311,7 +332,11 @@ class Table {
   HashIndex hash_;
   OrderedIndex order_;
   uint64_t bytes_ = 0;
-  uint64_t digest_ = 0;
+  uint64_t digest_ = 0;              // without the open record
+  uint64_t hashed_version_ = 1;      // grows whenever an entry of the hash index changes or moves
+  Ref open_ = Slab::kNone;           // the entry whose current record is open_record_
+  Ref last_buffered_ = Slab::kNone;  // only a hint: the entry may have been freed
+  std::string open_record_;
   mutable uint64_t work_ = 0;
   mutable uint64_t record_steps_ = 0;  // for the records that find() returned, and for changes
   std::unique_ptr<SnapshotState> freeze_;
