@@ -2,6 +2,7 @@
 #include "kv/key_store.h"
 
 #include <algorithm>
+#include <array>
 #include <bit>
 #include <map>
 
@@ -108,6 +109,25 @@ bool KeyStore::begin(const ApplyContext& context) {
 }
 
 // ---- reading ------------------------------------------------------------------------------------
+
+void KeyStore::prefetch(KeyspaceId keyspace, std::span<const std::string_view> names) const {
+  ASSERT(names.size() <= kPrefetchedKeysMax);
+  if (names.size() < 2) {
+    return;  // there are no cache misses to overlap
+  }
+  std::array<uint64_t, kPrefetchedKeysMax> hashes;
+  size_t count = 0;
+  std::string_view previous;
+  for (const std::string_view name : names) {
+    if (name != previous && name.size() <= limits::kKeyBytesMax) {
+      hashes[count++] = table_.prefetch(TableKey(keyspace, RecordKind::kKey, name).view());
+    }
+    previous = name;
+  }
+  for (size_t at = 0; at < count; ++at) {
+    table_.prefetch_entry(hashes[at]);
+  }
+}
 
 // This function and locate() are flattened so that parsing the record, which nearly every command
 // does, needs no function calls.

@@ -15,6 +15,7 @@
 #pragma once
 
 #include <cstdint>
+#include <span>
 #include <string>
 #include <string_view>
 
@@ -44,6 +45,9 @@ inline constexpr uint64_t kLargeWork = 4;
 inline constexpr uint64_t kIndexingWork = 2;
 inline constexpr uint64_t kRemovedPerWork = 8;
 inline constexpr uint64_t kBulkRemovalWork = 128;
+
+// A CPU core can wait for about this many cache misses at once.
+inline constexpr size_t kPrefetchedKeysMax = 16;
 
 // A key that is about to be written. KeyStore::find() fills in its current record and its position
 // in the table; the record stays empty if the key is missing or has expired. If the value is
@@ -140,6 +144,8 @@ class KeyStore {
   // Clears all in-memory data that is derived from the table, before a snapshot is restored.
   void clear();
 
+  // Loads the records of up to kPrefetchedKeysMax keys into the CPU cache. Names may be invalid.
+  void prefetch(KeyspaceId keyspace, std::span<const std::string_view> names) const;
   // Looks a key up for a read. Returns an empty record if the key does not exist or has expired.
   [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now) const;
   // The same for a key that may be written next. If it returns false, ignore the handle's record.

@@ -369,8 +369,8 @@ Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& s
   uint64_t work = 0;
   const uint64_t bytes_max = keys_.change_cost().memory_bytes + kPipelineWorkBytes;
   size_t errors = 0;
-  for (Reader reader(ran.held ? run.commands : run.otherwise);
-       redis::read_command(reader, words_);) {
+  for (PrefetchingReader reader(ran.held ? run.commands : run.otherwise, keys_, session, words_);
+       reader.next();) {
     if (work > work_max) {
       if (is_atomic) {
         ran.end = RedisBatchResult::Outcome::kTooLong;
@@ -393,7 +393,7 @@ Status RedisExecutor::run_commands(const RedisBatch& run, redis::BatchContext& s
         is_atomic ? session.store != nullptr : session.effects != nullptr && ran.sizes.empty();
     session.defers_large_reply = run.accepts_large_reply && !is_last_attempt;
     const uint64_t work_before = keys_.work();
-    const redis::Outcome outcome = step(session, reply, ran.sizes.size());
+    const redis::Outcome outcome = step(reader, session, reply, ran.sizes.size());
     if (const uint64_t added = keys_.work() - work_before; !is_atomic || added >= kLargeCopyBytes) {
       work += added;
     }
@@ -445,20 +445,20 @@ void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, RedisBatc
   ran.again = again_;
 }
 
-// Runs the Redis command in words_. If only the leader runs it, as with a script, its writes and
+// Runs the reader's current command. If only the leader runs it, as with a script, its writes and
 // its reply are replicated afterwards, and must fit into one Raft proposal. Their size is only
 // known afterwards, so the command is undone if they turn out too large.
-redis::Outcome RedisExecutor::step(redis::BatchContext& session, redis::ReplyWriter& reply,
-                                   size_t earlier_replies) {
+redis::Outcome RedisExecutor::step(const PrefetchingReader& reader, redis::BatchContext& session,
+                                   redis::ReplyWriter& reply, size_t earlier_replies) {
   const bool is_large_read = reply.weight_max() > limits::kRedisReplyBytesMax;
   if (session.effects == nullptr || is_large_read) {
-    return redis::execute(session, words_, reply);
+    return reader.execute(reply);
   }
   const redis::ReplyWriter::Savepoint mark = reply.mark();
   const size_t effects = effects_.size();
   const redis::DbIndex effects_db = session.effects_db;
   undo_.begin();
-  const redis::Outcome outcome = redis::execute(session, words_, reply);
+  const redis::Outcome outcome = reader.execute(reply);
   // The answer also has the length of each reply, which takes about one byte.
   if (effects_.size() + replies_.size() + earlier_replies <= kSpeculationBytesMax) {
     undo_.end();
@@ -494,11 +494,11 @@ Answer RedisExecutor::replay(const RedisBatch& effects, const ApplyContext& cont
 
 void RedisExecutor::run_quietly(redis::BatchContext& session, std::string_view commands) {
   redis::Outcome outcome = redis::Outcome::kDone;
-  for (Reader reader(commands);
-       outcome == redis::Outcome::kDone && redis::read_command(reader, words_);) {
+  for (PrefetchingReader reader(commands, keys_, session, words_);
+       outcome == redis::Outcome::kDone && reader.next();) {
     replies_.clear();
     redis::ReplyWriter reply(replies_, 2);
-    outcome = redis::execute(session, words_, reply);
+    outcome = reader.execute(reply);
     session.limit = {};
   }
   keys_.add_steps(session.steps);

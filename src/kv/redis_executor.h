@@ -28,6 +28,7 @@
 
 #include "kv/key_store.h"
 #include "kv/large_reply.h"
+#include "kv/prefetching_reader.h"
 #include "kv/undo.h"
 #include "redis/interpreter.h"
 
@@ -106,8 +107,8 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   [[nodiscard]] bool is_entry_full() const;
   [[nodiscard]] uint64_t decompressed_by_compares(const RedisBatch& run, Stamp now) const;
   [[nodiscard]] bool conditions_hold(const RedisBatch& run, Stamp now) const;
-  [[nodiscard]] redis::Outcome step(redis::BatchContext& session, redis::ReplyWriter& reply,
-                                    size_t earlier_replies);
+  [[nodiscard]] redis::Outcome step(const PrefetchingReader& reader, redis::BatchContext& session,
+                                    redis::ReplyWriter& reply, size_t earlier_replies);
   [[nodiscard]] Answer replay(const RedisBatch& effects, const ApplyContext& context);
   void run_quietly(redis::BatchContext& session, std::string_view commands);
 

@@ -85,6 +85,10 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Prefetches the table slot for a Put, and returns a hint for prefetch_more().
   [[nodiscard]] uint64_t prefetch(std::string_view bytes) const;
   void prefetch_more(uint64_t hint) const { table_.prefetch_entry(hint); }
+  // See KeyStore::prefetch().
+  void prefetch_keys(KeyspaceId keyspace, std::span<const std::string_view> names) const {
+    keys_.prefetch(keyspace, names);
+  }
   // REQUIRES: the query passed check().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Reads a key without the overhead of query(). The item's found() is false if the key does not

@@ -126,51 +126,6 @@ void perform(BatchContext& session, const Command& command, Arguments arguments,
   }
 }
 
-Outcome execute(BatchContext& session, const Command& command, Arguments arguments,
-                ReplyWriter& reply) {
-  const ReplyWriter::Savepoint mark = reply.mark();
-  const size_t effects = session.effects == nullptr ? 0 : session.effects->size();
-  const DbIndex effects_db = session.effects_db;
-  const DbIndex db = session.db;
-  const LookupCounters lookups = session.lookups;
-  const uint64_t temporary_bytes = session.temporary_bytes;
-  const bool may_change = session.store != nullptr && command.may_change();
-  if (may_change) {
-    session.store->begin();
-  }
-  CommandAborted ending;
-  try {
-    perform(session, command, arguments, reply);
-    session.temporary_bytes = temporary_bytes;
-    charge_reply(session, reply.weight() - mark.weight);
-    return Outcome::kDone;
-  } catch (CommandAborted& thrown) {
-    ending = std::move(thrown);  // undo() may yield, so it must run outside the catch block
-  }
-  session.steps += kExceptionSteps;
-  if (may_change) {
-    session.store->undo();
-  }
-  if (session.effects != nullptr) {
-    session.effects->resize(effects);
-  }
-  if (ending.outcome != Outcome::kDone) {
-    session.lookups = lookups;  // hits and misses are counted when the command is retried
-  }
-  session.effects_db = effects_db;
-  session.db = db;
-  session.temporary_bytes = temporary_bytes;
-  charge_reply(session, reply.weight() - mark.weight);
-  reply.return_to(mark);
-  if (session.limit.ok()) {
-    session.limit = limit_in(ending.error);
-  }
-  if (!ending.error.empty()) {
-    reply.error(ending.error);
-  }
-  return ending.outcome;
-}
-
 // Returns the error text if the client may not run the command here, otherwise an empty string.
 std::string_view access_error(const ClientAccess& access, const Command& command,
                               Arguments arguments) {
@@ -230,6 +185,51 @@ Outcome execute(BatchContext& session, Arguments arguments, ReplyWriter& reply) 
     return Outcome::kDone;
   }
   return execute(session, *command, arguments, reply);
+}
+
+Outcome execute(BatchContext& session, const Command& command, Arguments arguments,
+                ReplyWriter& reply) {
+  const ReplyWriter::Savepoint mark = reply.mark();
+  const size_t effects = session.effects == nullptr ? 0 : session.effects->size();
+  const DbIndex effects_db = session.effects_db;
+  const DbIndex db = session.db;
+  const LookupCounters lookups = session.lookups;
+  const uint64_t temporary_bytes = session.temporary_bytes;
+  const bool may_change = session.store != nullptr && command.may_change();
+  if (may_change) {
+    session.store->begin();
+  }
+  CommandAborted ending;
+  try {
+    perform(session, command, arguments, reply);
+    session.temporary_bytes = temporary_bytes;
+    charge_reply(session, reply.weight() - mark.weight);
+    return Outcome::kDone;
+  } catch (CommandAborted& thrown) {
+    ending = std::move(thrown);  // undo() may yield, so it must run outside the catch block
+  }
+  session.steps += kExceptionSteps;
+  if (may_change) {
+    session.store->undo();
+  }
+  if (session.effects != nullptr) {
+    session.effects->resize(effects);
+  }
+  if (ending.outcome != Outcome::kDone) {
+    session.lookups = lookups;  // hits and misses are counted when the command is retried
+  }
+  session.effects_db = effects_db;
+  session.db = db;
+  session.temporary_bytes = temporary_bytes;
+  charge_reply(session, reply.weight() - mark.weight);
+  reply.return_to(mark);
+  if (session.limit.ok()) {
+    session.limit = limit_in(ending.error);
+  }
+  if (!ending.error.empty()) {
+    reply.error(ending.error);
+  }
+  return ending.outcome;
 }
 
 Outcome Call::run(Arguments words, ReplyWriter& out) noexcept {

@@ -171,6 +171,9 @@ enum class Outcome : uint8_t {
 };
 // Runs a command, and appends its reply.
 [[nodiscard]] Outcome execute(BatchContext& session, Arguments arguments, ReplyWriter& reply);
+// The same, if the caller already has the result of find_command() for these arguments.
+[[nodiscard]] Outcome execute(BatchContext& session, const Command& command, Arguments arguments,
+                              ReplyWriter& reply);
 // Writes the reply of a HELP subcommand.
 void help(Call& call, std::string_view name, std::span<const Command> subcommands);
 // Returns the error text if the key name is invalid, otherwise an empty string.

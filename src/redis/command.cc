@@ -263,15 +263,16 @@ void append_command(Arguments arguments, std::string& out) {
 
 // This is flattened because it runs several times for each command. In a unity build, GCC reaches
 // its limit on inlining before it gets here, and then calls even string_view::substr().
-[[gnu::flatten]] bool read_command(Reader& reader, std::vector<std::string_view>& words) {
+[[gnu::flatten]] bool read_command(Reader& reader, std::vector<std::string_view>& words,
+                                   size_t kept) {
   if (reader.left() == 0) {
     return false;
   }
-  words.resize(reader.count(1));
-  for (std::string_view& word : words) {
+  words.resize(kept + reader.count(1));
+  for (std::string_view& word : std::span(words).subspan(kept)) {
     word = reader.bytes();
   }
-  if (words.empty()) {
+  if (words.size() == kept) {
     reader.fail();
   }
   return reader.ok();

@@ -277,7 +277,9 @@ class CommandFinder {
 // Encodes a command for the log: the number of words as a varint, then each word with its length.
 void append_command(Arguments arguments, std::string& out);
 // Decodes the next command that append_command() has written. Returns false at the end of the
-// input, or if it is corrupt; reader.ok() tells which.
-[[nodiscard]] bool read_command(Reader& reader, std::vector<std::string_view>& words);
+// input, or if it is corrupt; reader.ok() tells which. The command replaces all but the first
+// `kept` words.
+[[nodiscard]] bool read_command(Reader& reader, std::vector<std::string_view>& words,
+                                size_t kept = 0);
 
 }  // namespace quorate::redis

@@ -2,6 +2,7 @@
 #include "resp/client.h"
 
 #include <algorithm>
+#include <array>
 #include <utility>
 
 #include "base/assert.h"
@@ -501,6 +502,7 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
   if (state == nullptr) {
     return false;
   }
+  prefetch_pipelined_keys(*state);
   kv::RedisBatch run{
       .keyspace = keyspace(), .db = scope_.db(), .seed = context_.random_state += 1 << 20};
   run.level = context_.active_level();
@@ -546,6 +548,18 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
     }
   }
   return true;
+}
+
+// Local reads run one by one as they are parsed, so each would wait for its own cache misses. The
+// first argument of a read is nearly always its key, and a wrong guess does no harm.
+void Client::prefetch_pipelined_keys(const kv::State& state) {
+  if (commands_ < prefetched_until_ || connection_.pipelined_input().empty()) {
+    return;
+  }
+  std::array<std::string_view, kv::kPrefetchedKeysMax> keys;
+  const size_t count = peek_first_arguments(connection_.pipelined_input(), keys);
+  state.prefetch_keys(database(), std::span(keys).first(count));
+  prefetched_until_ = commands_ + count;
 }
 
 Session::AcceptResult Client::send(const CommandTable::Entry& entry, Arguments arguments,

@@ -202,6 +202,7 @@ class Client final : public Session {
 
   [[nodiscard]] bool prepare(const redis::Command& command, Arguments arguments, Route& route);
   [[nodiscard]] bool read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group);
+  void prefetch_pipelined_keys(const kv::State& state);
   [[nodiscard]] AcceptResult send(const CommandTable::Entry& entry, Arguments arguments,
                                   Route route);
   void send_alone(const CommandTable::Entry& entry, Arguments arguments, Route route);
@@ -231,7 +232,8 @@ class Client final : public Session {
   CommandOptions options_;
   redis::KeyUses uses_;  // a member, so that its capacity is reused
   uint64_t commands_ = 0;
-  Instant read_ended_at_;  // when the last read from the local replica ended
+  uint64_t prefetched_until_ = 0;  // the value of commands_ at the first key that is not prefetched
+  Instant read_ended_at_;          // when the last read from the local replica ended
   CommandTable::Entry* cached_ =
       nullptr;  // the result of the last find(), for the name in cached_name_
   std::string cached_name_;

@@ -93,6 +93,9 @@ void HashIndex::prefetch_entry(uint64_t hash) const {
   for (uint32_t found = slots_of(bucket, tag_of(hash)); found != 0; found &= found - 1) {
     entries_.prefetch(bucket.refs[std::countr_zero(found)]);
   }
+  if (bucket.overflow != 0) {
+    fetch_ahead(&overflow_.at(bucket.overflow - 1));
+  }
 }
 
 size_t HashIndex::used(const Bucket& bucket) {

@@ -179,6 +179,13 @@ class Connection final : public listener::Connection {
   [[nodiscard]] int protocol() const { return protocol_; }
   // True if the current command was a line of words instead of an array.
   [[nodiscard]] bool is_inline() const { return parser_.is_inline(); }
+  // The bytes from the current command on, or nothing if no more have arrived after that command.
+  [[nodiscard]] std::string_view pipelined_input() {
+    if (input().size() <= parser_.consumed()) {
+      return {};
+    }
+    return input();
+  }
   [[nodiscard]] Session* session() { return session_.get(); }
 
  private:

@@ -110,7 +110,54 @@ class InlineCommandTokenizer {
   size_t at_ = 0;
 };
 
+// The fast path for a header line such as "*3" or "$12", with up to four digits. Returns the number
+// and moves `at` past the line. Returns -1 for anything else, including an incomplete line.
+int64_t read_short(std::string_view input, size_t& at, char kind, int64_t max) {
+  constexpr size_t kDigitsMax = 4;
+  const std::string_view text = input.substr(at);
+  if (text.size() < 4 || text.front() != kind) {
+    return -1;
+  }
+  int64_t value = 0;
+  size_t end = 1;
+  const size_t last = std::min(1 + kDigitsMax, text.size() - 2);
+  for (; end < last && text[end] >= '0' && text[end] <= '9'; ++end) {
+    value = value * 10 + (text[end] - '0');
+  }
+  const bool has_zero_first = text[1] == '0' && end > 2;
+  if (end == 1 || text[end] != '\r' || has_zero_first || value > max) {
+    return -1;
+  }
+  at += end + 2;
+  return value;
+}
+
 }  // namespace
+
+[[gnu::flatten]] size_t peek_first_arguments(std::string_view input,
+                                             std::span<std::string_view> arguments) {
+  constexpr int64_t kWordsMax = 16;
+  size_t at = 0;
+  for (size_t count = 0; count < arguments.size(); ++count) {
+    const int64_t words = read_short(input, at, '*', kWordsMax);
+    if (words < 0) {
+      return count;
+    }
+    arguments[count] = {};
+    for (int64_t word = 0; word < words; ++word) {
+      const int64_t length = read_short(input, at, '$', INT64_MAX);
+      const auto bytes = static_cast<size_t>(length);
+      if (length < 0 || input.size() - at < bytes + 2) {
+        return count;
+      }
+      if (word == 1) {
+        arguments[count] = input.substr(at, bytes);
+      }
+      at += bytes + 2;
+    }
+  }
+  return arguments.size();
+}
 
 bool parse_integer(std::string_view text, int64_t& value) {
   if (text.empty() || text.size() > 20) {
@@ -217,30 +264,8 @@ Parser::LineStatus Parser::find_line(std::string_view input, std::string_view& l
   return LineStatus::kWhole;
 }
 
-// The fast path for a header line such as "*3" or "$12", with up to four digits. Returns the number
-// and moves at_ past the line. Returns -1 for anything else, including an incomplete line.
-int64_t Parser::read_short(std::string_view input, char kind, int64_t max) {
-  constexpr size_t kDigitsMax = 4;
-  const std::string_view text = input.substr(at_);
-  if (text.size() < 4 || text.front() != kind) {
-    return -1;
-  }
-  int64_t value = 0;
-  size_t end = 1;
-  const size_t last = std::min(1 + kDigitsMax, text.size() - 2);
-  for (; end < last && text[end] >= '0' && text[end] <= '9'; ++end) {
-    value = value * 10 + (text[end] - '0');
-  }
-  const bool has_zero_first = text[1] == '0' && end > 2;
-  if (end == 1 || text[end] != '\r' || has_zero_first || value > max) {
-    return -1;
-  }
-  at_ += end + 2;
-  return value;
-}
-
 Parser::Outcome Parser::read_count(std::string_view input) {
-  left_ = read_short(input, '*', bounds_.arguments);
+  left_ = read_short(input, at_, '*', bounds_.arguments);
   if (left_ >= 0) {
     return Outcome::kCommand;
   }
@@ -288,7 +313,7 @@ Parser::Outcome Parser::read_length(std::string_view input) {
 
 Parser::Outcome Parser::read_piece(std::string_view input) {
   if (piece_bytes_ < 0) {
-    piece_bytes_ = read_short(input, '$', static_cast<int64_t>(bounds_.request_bytes));
+    piece_bytes_ = read_short(input, at_, '$', static_cast<int64_t>(bounds_.request_bytes));
     if (piece_bytes_ < 0) {
       if (const Outcome outcome = read_length(input); outcome != Outcome::kCommand) {
         return outcome;

@@ -82,7 +82,6 @@ class Parser {
 
   Outcome next_inline(std::string_view input);
   Outcome read_count(std::string_view input);
-  [[nodiscard]] int64_t read_short(std::string_view input, char kind, int64_t max);
   Outcome read_length(std::string_view input);
   Outcome read_piece(std::string_view input);
   Outcome skip_pieces(std::string_view input);
@@ -109,6 +108,11 @@ class Parser {
   std::string error_;
 };
 
+// Fills `arguments` with the first argument after the name of each command in `input`, and returns
+// their number. It stops at a command that is incomplete, inline or long. It does not validate the
+// input, so the result is only a hint.
+[[nodiscard]] size_t peek_first_arguments(std::string_view input,
+                                          std::span<std::string_view> arguments);
 // Parses a decimal number without a plus sign, blanks or leading zeros, like Redis.
 [[nodiscard]] bool parse_integer(std::string_view text, int64_t& value);
 // Parses a SCAN cursor as Redis does: a sign is allowed, and an empty string means 0. The server
