@@ -29,12 +29,11 @@ constexpr char kNotKeyspaceAdmin[] =
 // SLOWLOG and MONITOR reveal keys and values, so they need the admin and read rights for all keys.
 bool may_inspect(const LoginState& scope) { return scope.may(rights::kAdmin | rights::kRead, ""); }
 
-std::string shortened_word(std::string_view word) {
-  if (word.size() <= kSlowWordBytesMax) {
-    return std::string(word);
+void append_shortened(std::string_view word, std::string& out) {
+  out.append(word.substr(0, kSlowWordBytesMax));
+  if (word.size() > kSlowWordBytesMax) {
+    out.append("... (" + std::to_string(word.size() - kSlowWordBytesMax) + " more bytes)");
   }
-  return std::string(word.substr(0, kSlowWordBytesMax)) + "... (" +
-         std::to_string(word.size() - kSlowWordBytesMax) + " more bytes)";
 }
 
 struct EscapedByte {
@@ -109,10 +108,12 @@ SlowLog::Words SlowLog::shorten(Arguments arguments) {
   const size_t kept = arguments.size() > kSlowWordsMax ? kSlowWordsMax - 1 : arguments.size();
   Words words;
   for (const std::string_view word : arguments.first(kept)) {
-    words.push_back(shortened_word(word));
+    std::string text;
+    append_shortened(word, text);
+    Writer(words).bytes(text);
   }
   if (kept < arguments.size()) {
-    words.push_back("... (" + std::to_string(arguments.size() - kept) + " more arguments)");
+    Writer(words).bytes("... (" + std::to_string(arguments.size() - kept) + " more arguments)");
   }
   return words;
 }
@@ -135,14 +136,20 @@ void SlowLog::add_batch(Client& client, Duration time, std::string_view commands
   if (count <= 1) {
     return;
   }
-  Words words = {"(batch)"};
-  for (; count > 0 && words.size() + 1 < kSlowWordsMax && redis::read_command(reader, command);
-       --count) {
-    words.push_back(std::string(command[0]) +
-                    (command.size() > 1 ? " " + shortened_word(command[1]) : ""));
+  Words words;
+  words.reserve(std::min(commands.size(), kSlowWordsMax * 16));
+  Writer(words).bytes("(batch)");
+  std::string text;
+  for (size_t room = kSlowWordsMax - 2;
+       count > 0 && room > 0 && redis::read_command(reader, command); --count, --room) {
+    text = command[0];
+    if (command.size() > 1) {
+      append_shortened(command[1], text += ' ');
+    }
+    Writer(words).bytes(text);
   }
   if (count > 0) {
-    words.push_back("... (" + std::to_string(count) + " more commands)");
+    Writer(words).bytes("... (" + std::to_string(count) + " more commands)");
   }
   add_shortened(client, time, std::move(words));
 }
@@ -253,10 +260,12 @@ void write_slow_entry(const SlowLog::Entry& entry, ReplyWriter& reply) {
   reply.integer(static_cast<int64_t>(entry.id));
   reply.integer(entry.at.millis() / 1'000);
   reply.integer(entry.time.micros());
-  reply.array(entry.words.size());
-  for (const std::string& word : entry.words) {
-    reply.bulk(word);
+  const ReplyWriter::Savepoint mark = reply.mark();
+  size_t count = 0;
+  for (Reader reader(entry.words); reader.left() > 0; ++count) {
+    reply.bulk(reader.bytes());
   }
+  reply.array_since(mark, count);
   reply.field(entry.peer, entry.client_name);
 }
 

@@ -18,7 +18,9 @@ namespace quorate::resp {
 // The latest slow commands of this node's clients. Backend::slow_after is the threshold.
 class SlowLog {
  public:
-  using Words = std::vector<std::string>;
+  // Each word has a length prefix (Writer::bytes()). An overloaded node logs every batch, so an
+  // entry must not need an allocation for each word.
+  using Words = std::string;
   struct Entry {
     uint64_t id = 0;
     Stamp at;

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <array>
+#include <utility>
 #include <variant>
 #include <vector>
 
@@ -41,6 +42,8 @@ uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now)
   std::vector<std::string_view> words;
   redis::KeyUses uses;
   redis::CommandFinder finder;
+  const redis::Command* previous = nullptr;
+  redis::CopyEstimator estimate = redis::nothing_copied;
   for (const std::string_view commands : {run.commands, run.otherwise}) {
     for (Reader reader(commands); redis::read_command(reader, words);) {
       const redis::Command* const command = finder.find(words.front());
@@ -51,7 +54,9 @@ uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now)
       const bool parses = is_indexed && (command->flags & redis::kDenyOom) != 0;
       // Most commands would copy little, whether their key is missing or holds the largest
       // possible string. Skip those without looking up their keys.
-      const redis::CopyEstimator estimate = command->copied();
+      if (command != std::exchange(previous, command)) {
+        estimate = command->copied();
+      }
       if (!parses &&
           estimate(words, 0) + estimate(words, limits::kValueBytesMax) < kv::kLargeCopyBytes) {
         continue;

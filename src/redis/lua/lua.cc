@@ -13,6 +13,7 @@ namespace {
 // the size of that cache.
 constexpr size_t kKeptSandboxesMax = 64;
 constexpr size_t kKeptBytesMax = 16 * 1024 * 1024;
+constexpr size_t kHashedSourceBytesMax = 16 * 1024;
 constexpr size_t kErrorBytesMax = 64 * 1024;
 
 void raise_with(lua_State* lua, const char* before) {
@@ -148,7 +149,14 @@ class LuaInterpreter final : public Interpreter {
   }
 
   [[nodiscard]] std::string hash_of(std::string_view source) const override {
+    if (source == hashed_source_) {
+      return {hash_.begin(), hash_.end()};
+    }
     const auto digits = sha1_digits(source);
+    if (source.size() <= kHashedSourceBytesMax) {
+      hashed_source_ = source;
+      hash_ = digits;
+    }
     return {digits.begin(), digits.end()};
   }
 
@@ -188,6 +196,9 @@ class LuaInterpreter final : public Interpreter {
   }
 
   std::list<TenantSandbox> tenants_;  // most recently used first
+  // A client of EVAL sends the same source again and again, and SHA-1 costs as much as a command.
+  mutable std::string hashed_source_;
+  mutable std::array<char, 40> hash_ = sha1_digits("");
 };
 
 }  // namespace

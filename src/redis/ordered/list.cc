@@ -178,12 +178,16 @@ void List::append(SequenceSide end, std::string_view element) {
   const size_t size = size_in_block(element);
   if (block.count == kBlockCountMax ||
       (block.count > 0 && block.bytes.size() + size > kBlockBytesMax)) {
-    append_row(end, decode_block(block.bytes, block.count));
+    std::string_view value = block.bytes;
+    if (block.count == 1) {
+      value = decode_block(block.bytes, 1).front();
+    }
+    append_row(end, block.count, value);
     block.count = 0;
     block.bytes.clear();
   }
   if (size > kBlockBytesMax) {
-    return append_row(end, {element});
+    return append_row(end, 1, element);
   }
   if (end == SequenceSide::kFirst) {
     std::string bytes;
@@ -196,15 +200,15 @@ void List::append(SequenceSide end, std::string_view element) {
   ++block.count;
 }
 
-void List::append_row(SequenceSide end, const Elements& elements) {
+void List::append_row(SequenceSide end, uint64_t elements, std::string_view value) {
   const CollectionRows::Cursor outer = at_end(rows_, end);
-  if (!outer.valid()) {
-    write_row(kFirstPosition, elements);
-  } else if (end == SequenceSide::kFirst) {
-    write_row(position_of(outer) - kGap * elements.size(), elements);
-  } else {
-    write_row(position_of(outer) + kGap * count_of(outer), elements);
+  Position position = kFirstPosition;
+  if (outer.valid() && end == SequenceSide::kFirst) {
+    position = position_of(outer) - kGap * elements;
+  } else if (outer.valid()) {
+    position = position_of(outer) + kGap * count_of(outer);
   }
+  rows_.put(name_at(position) + static_cast<char>(elements), value);
 }
 
 void List::write_row(Position position, const Elements& elements) {

@@ -79,7 +79,7 @@ class List final : public Collection {
 
   // These helpers rearrange blocks but do not update `count`; their callers must do that.
   void append(SequenceSide end, std::string_view element);
-  void append_row(SequenceSide end, const Elements& elements);
+  void append_row(SequenceSide end, uint64_t elements, std::string_view value);
   void write_row(Position position, const Elements& elements);
   void replace(const BlockCursor& block, const Elements& elements);
   [[nodiscard]] Position free_position_after(Position position);

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <array>
+#include <charconv>
 #include <utility>
 
 #include "base/limits.h"
@@ -18,7 +19,7 @@ bool read_id_part(std::string_view text, uint64_t& number) {
 
 EntryId read_id(Reader& reader) { return {reader.varint(), reader.varint()}; }
 
-void write_id(EntryId id, Writer& writer) {
+void write_id(EntryId id, auto& writer) {
   writer.varint(id.millis);
   writer.varint(id.sequence);
 }
@@ -26,6 +27,7 @@ void write_id(EntryId id, Writer& writer) {
 // The size limit of a block of entries. XADD rewrites the whole last block, and XTRIM the first, so
 // blocks must be small.
 constexpr size_t kStreamBlockBytesMax = 512;
+constexpr size_t kVarintBytesMax = 10;
 
 // Decodes one entry of a block. An entry is stored relative to `first`, the first entry of its
 // block; pass null to decode that first entry itself.
@@ -87,7 +89,11 @@ EntryId EntryId::of_row(std::string_view name) {
 }
 
 std::string EntryId::text() const {
-  return std::to_string(millis) + '-' + std::to_string(sequence);
+  constexpr size_t kDigitsMax = 20;
+  char digits[2 * kDigitsMax + 1];
+  char* end = std::to_chars(digits, digits + kDigitsMax, millis).ptr;
+  *end++ = '-';
+  return {digits, std::to_chars(end, end + kDigitsMax, sequence).ptr};
 }
 
 std::string EntryId::row() const {
@@ -147,24 +153,23 @@ void Stream::add(EntryId id, Arguments words) {
     Writer(encoded[at % 2]).bytes(words[at]);
   }
   const StreamEntry entry{id, encoded[0], encoded[1]};
-  std::string bytes;
-  if (!last_block_.empty()) {
+  if (const size_t old_bytes = last_block_.size(); old_bytes > 0) {
+    // `first` points into the block, so the block must not move while it grows.
+    last_block_.reserve(old_bytes + entry.names.size() + entry.values.size() + 4 * kVarintBytesMax);
     Reader reader(last_block_);
     const StreamEntry first = read_entry(reader, nullptr);
-    append_entry(entry, &first, bytes);
-    if (last_block_.size() + bytes.size() > kStreamBlockBytesMax) {
+    append_entry(entry, &first, last_block_);
+    if (last_block_.size() > kStreamBlockBytesMax) {
+      last_block_.resize(old_bytes);
       blocks_.put(decode(last_block_).back().id.row(), last_block_);
       last_block_.clear();
     }
   }
   if (last_block_.empty()) {
-    bytes.clear();
-    append_entry(entry, nullptr, bytes);
-  }
-  if (bytes.size() > kStreamBlockBytesMax) {
-    blocks_.put(id.row(), bytes);
-  } else {
-    last_block_.append(bytes);
+    append_entry(entry, nullptr, last_block_);
+    if (last_block_.size() > kStreamBlockBytesMax) {
+      blocks_.put(id.row(), std::exchange(last_block_, {}));
+    }
   }
   last_id = id;
   ++added;
@@ -254,12 +259,13 @@ uint64_t Stream::trim_blocks(uint64_t max, std::optional<EntryId> kept) {
 }
 
 void Stream::save_changes() {
-  std::string now;
-  Writer writer(now);
+  FixedBufferWriter<5 * kVarintBytesMax> writer;
   write_id(last_id, writer);
   write_id(max_deleted_id, writer);
   writer.varint(added);
-  writer.raw(last_block_);
+  std::string now;
+  now.reserve(writer.view().size() + last_block_.size());
+  now.append(writer.view()).append(last_block_);
   if (now != fields || call().session.view.revision() != saved_revision_) {
     fields = std::move(now);
     save();

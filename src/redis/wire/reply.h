@@ -34,7 +34,7 @@ class ReplyWriter {
   // Changes the size limit. `observer` may be null.
   void set_limit(size_t weight_max, GrowthObserver* observer);
 
-  void ok() { simple("OK"); }
+  void ok() { append("+OK\r\n"); }
   // A simple string, which must not contain line breaks.
   void simple(std::string_view text);
   // An error such as "ERR something is wrong". Line breaks are replaced by spaces.
