@@ -3,8 +3,11 @@
 
 #include <gtest/gtest.h>
 
+#include <algorithm>
+#include <map>
 #include <string>
 
+#include "base/prng.h"
 #include "kv/parts_test.h"
 
 namespace quorate::kv {
@@ -56,6 +59,50 @@ TEST_F(KeyStoreTest, records_expire_in_the_order_of_their_times) {
   EXPECT_EQ(log.revision(), Revision(1)) << "a bucket is no key";
   keys.expire_first();
   EXPECT_EQ(table.size(), 0u);
+}
+
+TEST_F(KeyStoreTest, extending_a_ttl_rarely_moves_the_key_in_the_queue_and_needs_no_memory) {
+  set("a", "1", context.at + Duration::seconds(3'600));
+  const uint64_t bytes = table.bytes();
+  int moves = 0;
+  for (int use = 0; use < 100; ++use) {
+    const Stamp queued_at = keys.next_expiry();
+    context.at = context.at + Duration::seconds(1);
+    set("a", "1", context.at + Duration::seconds(3'600));
+    moves += keys.next_expiry() != queued_at;
+  }
+  EXPECT_LE(moves, 2);
+  EXPECT_EQ(table.bytes(), bytes);
+  EXPECT_FALSE(keys.expire_first());
+  EXPECT_EQ(keys.next_expiry(), second(3'800));
+  EXPECT_EQ(log.revision(), Revision(101)) << "requeuing is no change of the key";
+}
+
+TEST_F(KeyStoreTest, keys_with_extended_ttls_expire_on_time_and_in_order) {
+  Prng prng(1);
+  std::map<std::string, Stamp> model;
+  const auto earliest = [&model] {
+    return std::ranges::min_element(model, {}, [](const auto& key) { return key.second; });
+  };
+  int requeued = 0;
+  for (int step = 0; step < 20'000; ++step) {
+    const std::string name = std::to_string(prng.below(100));
+    model[name] = context.at + Duration::seconds(100 + static_cast<int64_t>(prng.below(10)));
+    set(name, std::string(prng.below(2) * kInPlaceBytesMin, 'v'), model[name]);
+    context.at = context.at + Duration::seconds(step % 50 == 0 ? 30 : 0);
+    while (keys.next_expiry() <= context.at) {
+      const std::string first(parts_of(keys.due().first_item()).name);
+      if (!keys.expire_first()) {
+        ++requeued;
+        continue;
+      }
+      ASSERT_EQ(first, earliest()->first);
+      ASSERT_LE(model.extract(first).mapped(), context.at);
+    }
+    ASSERT_GT(earliest()->second, context.at);
+    ASSERT_EQ(table.size(), model.size());
+  }
+  EXPECT_GT(requeued, 100);
 }
 
 TEST_F(KeyStoreTest, the_commands_of_a_log_entry_share_one_work_limit) {

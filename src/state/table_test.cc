@@ -637,5 +637,36 @@ TEST(deadline_index, items_are_ordered_by_timestamp_and_then_by_id) {
   EXPECT_EQ(due.next(), Stamp::never());
 }
 
+TEST(table, buffered_puts_are_indistinguishable_from_plain_puts) {
+  Prng prng(1);
+  Table plain;
+  Table buffered;
+  for (int step = 0; step < 20'000; ++step) {
+    const std::string key = std::to_string(prng.below(2));
+    const std::string record(1 + prng.below(step % 50 == 0 ? 20'000 : 600),
+                             static_cast<char>(step));
+    const uint64_t choice = prng.below(12);
+    for (Table* const table : {&plain, &buffered}) {
+      Table::LookupHint place = table->locate(key);
+      ASSERT_TRUE(table->is_current(place));
+      if (choice == 0 && place.found()) {
+        table->erase(place);
+      } else if (choice == 1 && place.found()) {
+        table->patch(place, {0, "p", record.size()});
+      } else if (choice == 2) {
+        table->compact();
+      } else if (choice == 3 || table == &plain) {
+        table->put(place, {"head", record});
+      } else {
+        table->put_buffered(place, {"head", record});
+      }
+      ASSERT_FALSE(table->is_current(place));
+    }
+    buffered.check_invariants();
+    ASSERT_EQ(buffered.find(key), plain.find(key));
+    ASSERT_EQ(buffered.digest(), plain.digest());
+  }
+}
+
 }  // namespace
 }  // namespace quorate::state

@@ -226,5 +226,18 @@ TEST(resp_reply, each_reply_type_is_encoded_in_resp2_and_resp3) {
   }
 }
 
+TEST(resp_parser, peeking_returns_the_first_arguments_of_complete_commands_only) {
+  const std::string get = "*2\r\n$3\r\nGET\r\n$1\r\na\r\n";
+  const std::string ping = "*1\r\n$4\r\nPING\r\n";
+  const std::string input = get + ping + "GET b\r\n" + get;
+  std::vector<std::string_view> keys(3);
+  for (size_t size = 0; size <= input.size(); ++size) {
+    EXPECT_EQ(peek_first_arguments(std::string_view(input).substr(0, size), keys),
+              size_t{size >= get.size()} + size_t{size >= get.size() + ping.size()});
+  }
+  EXPECT_EQ(keys, (std::vector<std::string_view>{"a", "", ""}));
+  EXPECT_EQ(peek_first_arguments(input, std::span(keys).first(1)), 1u);
+}
+
 }  // namespace
 }  // namespace quorate::resp
