@@ -18,6 +18,8 @@ constexpr uint64_t kValidForAnyBoot = UINT64_MAX - kCrashFileLayout;
 // arguments.
 thread_local const CrashLoopGuard* volatile guard_in_scope = nullptr;
 thread_local volatile uint64_t index_in_scope = 0;
+// The node that runs on this thread, as long as it has a replica.
+thread_local const Context* volatile context_of_thread = nullptr;
 
 CrashFile::CrashRecord* crash_record_of(GroupId id, CrashFile* file) {
   if (file == nullptr || id.value() >= file->groups.size()) {
@@ -87,7 +89,11 @@ CrashLoopGuard::ApplyScope::~ApplyScope() { guard_in_scope = nullptr; }
 void CrashLoopGuard::on_fatal_signal() {
   if (const CrashLoopGuard* const guard = guard_in_scope; guard != nullptr && guard->record_) {
     guard->record_->running = index_in_scope;
-    save_marks(guard->context_);
+  }
+  // If a command uses up the memory and yields, any other allocation may be the one that fails. The
+  // marks must survive that crash too, or the command could never be skipped.
+  if (const Context* const context = context_of_thread; context != nullptr) {
+    save_marks(*context);
   }
 }
 
@@ -103,6 +109,7 @@ CrashLoopGuard::CrashLoopGuard(GroupId id, Context& context, Index last)
       record_(crash_record_of(id, context.options.crash_file)),
       mark_(record_ == nullptr ? nullptr : &record_->mark) {
   context.completion_marks.insert(&mark_);
+  context_of_thread = &context;
   if (record_ != nullptr) {
     // SIGKILL runs no signal handler, so during log replay each entry is noted in the crash file
     // before it is applied. Continue that at least up to the entry suspected of the last crash.
@@ -123,6 +130,9 @@ CrashLoopGuard::CrashLoopGuard(GroupId id, Context& context, Index last)
 CrashLoopGuard::~CrashLoopGuard() {
   stop_recording();
   context_.completion_marks.erase(&mark_);
+  if (context_.completion_marks.empty()) {
+    context_of_thread = nullptr;
+  }
 }
 
 std::optional<CommandId> CrashLoopGuard::suspect() const {

@@ -72,7 +72,8 @@ class CrashLoopGuard {
     ApplyScope(const ApplyScope&) = delete;
     ApplyScope& operator=(const ApplyScope&) = delete;
   };
-  // Records in the crash file which entry this thread is applying, if any. It is async-signal-safe.
+  // Records in the crash file which entry this thread is applying, if any, and saves the
+  // completion marks of the node that runs on this thread. It is async-signal-safe.
   static void on_fatal_signal();
   // Saves the completion marks of all groups. It is async-signal-safe.
   static void save_marks(const Context& context);

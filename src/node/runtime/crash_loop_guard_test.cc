@@ -155,6 +155,14 @@ TEST_F(CrashLoopGuardTest,
   }
 }
 
+TEST_F(CrashLoopGuardTest, a_crash_outside_any_entry_preserves_the_completion_mark) {
+  CrashLoopGuard::on_fatal_signal();
+  kill();
+  ASSERT_TRUE(start().ok());
+  EXPECT_FALSE(may_skip(entry_, 2));
+  EXPECT_TRUE(may_skip(entry_.next()));
+}
+
 TEST_F(CrashLoopGuardTest, commands_answered_before_a_crash_in_their_log_entry_cannot_be_skipped) {
   const auto at_crash = std::make_unique<CrashFile>();
   for (const std::string_view key : {"d", "e", "f"}) {
