@@ -79,7 +79,6 @@ bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
 }
 
 int bench_main(int argc, char** argv) {
-  os::keep_freed_memory();  // use the same allocator settings as a real server
   if (argc >= 2 && std::string_view(argv[1]) == "node") {
     return node_main(argc, argv);
   }

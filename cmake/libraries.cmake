@@ -20,6 +20,14 @@ endif()
 # SHA-1 digests that identify scripts.
 add_library(lua INTERFACE)
 target_link_libraries(lua INTERFACE -l:liblua5.1-bitop.a -l:liblua5.1.a OpenSSL::Crypto)
+# Only the server's programs link jemalloc. A sanitizer has its own allocator, and a program that
+# embeds a node chooses one itself.
+add_library(jemalloc INTERFACE)
+if(NOT QUORATE_SANITIZE)
+  add_library(jemalloc_options OBJECT EXCLUDE_FROM_ALL cmake/jemalloc_options.cc)
+  target_sources(jemalloc INTERFACE $<TARGET_OBJECTS:jemalloc_options>)
+  target_link_libraries(jemalloc INTERFACE -l:libjemalloc_pic.a)
+endif()
 
 set(QUORATE_DUCKDB "" CACHE PATH "where DuckDB is; without it, the stream engine is not built")
 if(QUORATE_DUCKDB)

@@ -31,7 +31,8 @@ ROUNDS = 3  # the minimum is reported, since timers and snapshots only add work
 VALUE = "v" * 100
 BULK_KEYS = 500
 PIPELINE = 16
-ALLOCATORS = {"malloc", "calloc", "realloc", "aligned_alloc", "posix_memalign"}
+ALLOCATORS = {"malloc", "calloc", "realloc", "aligned_alloc", "posix_memalign",
+              "operator new", "operator new[]"}  # jemalloc's operators do not call malloc
 # These functions run periodically, so a slower machine would count more calls per request.
 PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sample*",
             "quorate::server::NodeRuntime::watch*", "quorate::node::Node::tick*"]
@@ -130,10 +131,10 @@ def read_profile(path):
     """
     text = path.read_text(errors="replace")
     entries = {address for name, address in
-               re.findall(r"^cfn=(\w+)(?:@.*)?\ncalls=\d+ (\w+)", text, re.MULTILINE)
+               re.findall(r"^cfn=([^(\n]+).*\ncalls=\d+ (\w+)", text, re.MULTILINE)
                if name in ALLOCATORS}
     allocations = 0
-    for name, body in re.findall(r"^fn=(\w+)(?:@.*)?\n((?:.+\n)*)", text, re.MULTILINE):
+    for name, body in re.findall(r"^fn=([^(\n]+).*\n((?:.+\n)*)", text, re.MULTILINE):
         if name in ALLOCATORS:
             own = re.findall(r"^(0x\w+) (\d+)$", re.sub(r"calls=.*\n.*\n", "", body), re.MULTILINE)
             allocations += sum(int(count) for address, count in own if address in entries)

@@ -3,7 +3,6 @@
 
 #include <dirent.h>
 #include <fcntl.h>
-#include <malloc.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
@@ -22,6 +21,10 @@
 #include "base/prng.h"
 #include "os/clock.h"
 #include "os/file.h"
+
+// This function of jemalloc is null in a program that does not link it.
+extern "C" [[gnu::weak]] int mallctl(const char* name, void* old_value, size_t* old_bytes,
+                                     void* new_value, size_t new_bytes);
 
 namespace quorate::os {
 
@@ -67,48 +70,11 @@ uint64_t memory_for_process(const std::string& root) {
        cgroup_limit(root + "/sys/fs/cgroup/memory", group_v1, "memory.limit_in_bytes")});
 }
 
-void keep_freed_memory() {
-  // Setting M_TRIM_THRESHOLD disables glibc's dynamic mmap threshold. So set that threshold too, to
-  // the largest value that glibc would choose. Larger blocks are mapped and unmapped individually.
-  constexpr int kMappedBytesMin = 32 * 1024 * 1024;
-  // Another allocator, such as that of a sanitizer, may refuse these settings.
-  (void)::mallopt(M_TRIM_THRESHOLD, -1);
-  (void)::mallopt(M_MMAP_THRESHOLD, kMappedBytesMin);
-}
-
-// Frees the blocks that the sweep has allocated. The last blocks made the heap grow, so malloc's
-// trimming is turned on temporarily to shrink the heap again.
-HeapTrimmer::~HeapTrimmer() {
-  ::mallopt(M_TRIM_THRESHOLD, 0);
-  blocks_.clear();
-  keep_freed_memory();
-}
-
-bool HeapTrimmer::step() {
-  constexpr size_t kStepBytes = 8 * 1024 * 1024;
-  // The sweep first allocates large blocks, and then blocks of this size, which fit into the holes
-  // left by the Slab allocator's freed 64 KiB chunks.
-  constexpr size_t kSmallBlockBytes = 60 * 1024;
-  // The last blocks fit between the small objects that Asio keeps of closed TLS connections.
-  constexpr size_t kTinyBlockBytes = 16 * 1024;
-  const auto page = static_cast<uintptr_t>(::sysconf(_SC_PAGESIZE));
-  for (size_t bytes = 0; bytes < kStepBytes; bytes += block_bytes_) {
-    const auto heap_end = reinterpret_cast<uintptr_t>(::sbrk(0));
-    const auto begin = reinterpret_cast<uintptr_t>(
-        blocks_.emplace_back(std::make_unique_for_overwrite<char[]>(block_bytes_)).get());
-    const uintptr_t end = begin + block_bytes_;
-    // If malloc had to grow the heap, no free block of this size is left. Continue with the next
-    // size.
-    if (end > heap_end) {
-      const size_t next = block_bytes_ > kSmallBlockBytes ? kSmallBlockBytes : kTinyBlockBytes;
-      return std::exchange(block_bytes_, next) != kTinyBlockBytes;
-    }
-    const uintptr_t first = (begin + page - 1) / page * page;
-    if (first + page <= end) {
-      ::madvise(reinterpret_cast<void*>(first), (end - first) / page * page, MADV_DONTNEED);
-    }
+void start_background_purging() {
+  if (mallctl != nullptr) {
+    bool is_enabled = true;
+    (void)mallctl("background_thread", nullptr, nullptr, &is_enabled, sizeof(is_enabled));
   }
-  return true;
 }
 
 Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, size_t bytes) {

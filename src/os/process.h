@@ -7,7 +7,6 @@
 #include <cstdint>
 #include <memory>
 #include <string>
-#include <vector>
 
 #include "base/status.h"
 #include "base/time.h"
@@ -18,39 +17,16 @@ namespace quorate::os {
 // container or under systemd's MemoryMax. `root` is the directory that contains proc/ and sys/.
 [[nodiscard]] uint64_t memory_for_process(const std::string& root = "");
 
-// Stops malloc from returning freed memory to the system. By default it trims the unused end of the
-// heap within a single free(), which blocks the loop for many milliseconds after a million keys
-// have expired.
-//
-// This affects the whole process. Call it before the loops start, and never from a library.
-void keep_freed_memory();
+// Starts jemalloc's thread that returns freed memory to the system. Without it, free() does that
+// work on the event loop, and an idle process keeps its memory. The thread does not survive fork().
+// This does nothing in a program with another allocator, such as that of a sanitizer.
+void start_background_purging();
 
 // Raises the soft limit on file descriptors, which is often only 1,024, to the hard limit. A
 // library must not call this: its host may use select(), which cannot handle higher descriptors.
 void raise_descriptor_limit();
 // Returns the soft limit on file descriptors.
 [[nodiscard]] uint64_t descriptor_limit();
-
-// Returns the free pages of the heap to the system, like malloc_trim(). It works in
-// steps, because malloc_trim() blocks for 80 ms after 10 million records were deleted. Each step
-// allocates free blocks and releases their pages with madvise(). The blocks stay allocated until
-// the sweep ends, so that malloc does not hand out the same ones again.
-//
-// It must be used on the main thread. The heaps of other threads are not affected.
-class HeapTrimmer {
- public:
-  HeapTrimmer() = default;
-  HeapTrimmer(const HeapTrimmer&) = delete;
-  HeapTrimmer& operator=(const HeapTrimmer&) = delete;
-  ~HeapTrimmer();
-
-  // Releases up to 8 MiB, which takes a few milliseconds. Returns false when the sweep is complete.
-  [[nodiscard]] bool step();
-
- private:
-  std::vector<std::unique_ptr<char[]>> blocks_;
-  size_t block_bytes_ = 1024 * 1024;
-};
 
 // A file that is mapped into memory. Stores to it need no system call, and survive the death of the
 // process.

@@ -2,6 +2,7 @@
 #include "server/memory_monitor.h"
 
 #include <algorithm>
+#include <optional>
 #include <string>
 #include <utility>
 
@@ -12,13 +13,6 @@
 
 namespace quorate::server {
 namespace {
-
-// Freed memory is returned to the system only if the state has shrunk by this much. A smaller
-// amount would soon be reused.
-constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
-// The threshold for connections is lower, because their estimate omits requests and responses.
-constexpr uint64_t kReturnedClientBytesMin = 8 * 1024 * 1024;
-constexpr Duration kIdleAfter = Duration::seconds(1);
 
 // Each poll measures the memory of every Raft group, so each group lengthens the poll interval.
 constexpr Duration kPausePerGroup = Duration::micros(250);
@@ -61,7 +55,7 @@ Result<meta::Command> limit_command(const meta::Answer& found, uint64_t bytes) {
 
 }  // namespace
 
-void MemoryMonitor::poll(Instant now, uint64_t client_bytes) {
+void MemoryMonitor::poll(Instant now) {
   if (now < next_check_at_) {
     return;
   }
@@ -71,7 +65,6 @@ void MemoryMonitor::poll(Instant now, uint64_t client_bytes) {
       now + std::min(kPausePerGroup * static_cast<int64_t>(groups.size()), Duration::seconds(1));
   check(groups);
   evict(groups);
-  return_freed(client_bytes);
   if (usage_.evicted_keys > evicted_keys_logged_ && now >= next_eviction_log_at_) {
     next_eviction_log_at_ = now + kEvictionLogInterval;
     const uint64_t keys =
@@ -187,9 +180,7 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
   for (const GroupId id : groups) {
     const node::GroupState& replica = deps_.node.group(id)->state();
     const state::GroupMachine& machine = replica.machine();
-    const uint64_t allocated = machine.memory_bytes();
-    usage.allocated += allocated;
-    usage.used += allocated;
+    usage.used += machine.memory_bytes();
     // The data of a restore in progress counts as memory of the key-value service, because a
     // restore is refused when that service is short of memory.
     usage.of_service[static_cast<size_t>(state::ServiceId::kKv)] += machine.staged_bytes();
@@ -292,35 +283,6 @@ void MemoryMonitor::refuse_growth() {
   }
   deps_.log.warning("memory",
                     {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
-}
-
-// Returns free heap memory to the system when the state has shrunk, when many clients have left,
-// and when the node becomes idle after a burst of writes. Such a burst and its snapshots leave free
-// buffers all over the heap, even if the state has not shrunk.
-void MemoryMonitor::return_freed(uint64_t client_bytes) {
-  client_peak_ = std::max(client_peak_, client_bytes);
-  const bool have_clients_left =
-      client_peak_ - client_bytes >= std::max(kReturnedClientBytesMin, client_peak_ / 2);
-  peak_ = std::max(peak_, usage_.allocated);
-  const node::Storage& storage = deps_.node.storage();
-  const uint64_t logged = storage.wal().stats().bytes;
-  if (std::exchange(logged_bytes_, logged) != logged || storage.is_snapshotting()) {
-    busy_at_ = now_;
-  }
-  const bool has_become_idle =
-      now_ - busy_at_ >= kIdleAfter && logged - logged_at_sweep_ >= kReturnedBytesMin;
-  if (returns_memory_ && !sweep_.has_value() &&
-      (has_become_idle || have_clients_left || peak_ - usage_.allocated >= kReturnedBytesMin)) {
-    sweep_.emplace();
-    peak_ = usage_.allocated;
-    client_peak_ = client_bytes;
-    if (has_become_idle) {
-      logged_at_sweep_ = logged;
-    }
-  }
-  if (sweep_.has_value() && !sweep_->step()) {
-    sweep_.reset();
-  }
 }
 
 void MemoryMonitor::publish_metrics() const {

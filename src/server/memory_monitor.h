@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// MemoryMonitor: keeps the state of a node within its limit, and returns freed memory to the
-// system.
+// MemoryMonitor: keeps the state of a node within its limit.
 //
 // While the state exceeds the limit, the node asks its groups to evict keys
 // (kv::SetEvictionTarget). If there are not enough keys with an eviction policy, all nodes reject
@@ -13,7 +12,6 @@
 
 #include <array>
 #include <cstdint>
-#include <optional>
 #include <set>
 #include <vector>
 
@@ -23,7 +21,6 @@
 #include "kv/api.h"
 #include "meta/api.h"
 #include "node/node.h"
-#include "os/process.h"
 #include "server/logger.h"
 
 namespace quorate::server {
@@ -44,16 +41,13 @@ class MemoryMonitor {
     uint64_t configured = 0;
     uint64_t highest = 0;  // upper bound for any limit, from the machine's or cgroup's memory
   };
-  // The objects in `deps` must outlive this one. If `returns_memory` is true, freed heap memory is
-  // returned to the system. It is false for an embedded node, whose heap belongs to the host
-  // program.
-  MemoryMonitor(const Dependencies& deps, const Limits& limits, bool returns_memory)
-      : deps_(deps), meta_(deps.node), limits_(limits), returns_memory_(returns_memory) {}
+  // The objects in `deps` must outlive this one.
+  MemoryMonitor(const Dependencies& deps, const Limits& limits)
+      : deps_(deps), meta_(deps.node), limits_(limits) {}
 
   // Measures the memory that the node's state machines use, and starts or stops refusing writes
-  // accordingly. Should be called several times a second. `client_bytes` estimates the memory of
-  // the connections, which does not count against the limit.
-  void poll(Instant now, uint64_t client_bytes);
+  // accordingly. Should be called several times a second.
+  void poll(Instant now);
   // Stores a limit for all nodes; zero restores their configured limits. By the time `done` is
   // called, this node uses the new limit.
   void set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done);
@@ -67,7 +61,6 @@ class MemoryMonitor {
 
  private:
   struct Usage {
-    uint64_t allocated = 0;
     uint64_t used = 0;  // counts against the limit
     uint64_t evictable = 0;
     uint64_t evicted_keys = 0;
@@ -82,13 +75,11 @@ class MemoryMonitor {
   void evict(const std::vector<GroupId>& groups);
   [[nodiscard]] node::HeartbeatReport::MemoryPressure own_shortage() const;
   void refuse_growth();
-  void return_freed(uint64_t client_bytes);
   void publish_metrics() const;
 
   const Dependencies deps_;
   meta::Api meta_;
   const Limits limits_;
-  const bool returns_memory_;
   uint64_t cluster_limit_ = 0;  // from the catalogue; zero if it has none
   Index cluster_limit_index_;   // the local catalogue is stale until it has applied this entry
   Instant now_;                 // the time of the last poll
@@ -106,14 +97,6 @@ class MemoryMonitor {
   uint64_t evicted_keys_logged_ = 0;
   uint64_t used_peak_ = 0;
   Instant next_eviction_log_at_;
-  uint64_t peak_ = 0;         // largest state since memory was last returned
-  uint64_t client_peak_ = 0;  // likewise for the memory of the connections
-  // Two readings of the total bytes written to the log: at the last poll, and when the idle node
-  // last returned free memory to the operating system.
-  uint64_t logged_bytes_ = 0;
-  uint64_t logged_at_sweep_ = 0;
-  Instant busy_at_;  // when the node last wrote to its log or to a snapshot
-  std::optional<os::HeapTrimmer> sweep_;
   Instant next_check_at_;
   ObjectLifetime lifetime_;
 };

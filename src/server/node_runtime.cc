@@ -348,9 +348,8 @@ Status NodeRuntime::open_node() {
   placement_ = std::make_unique<node::PlacementDriver>(*node_, clock_, *loop_, placement);
   kv_ = std::make_unique<kv::Api>(*node_);
   key_groups_ = std::make_unique<DefaultKeyspaceBinder>(*node_, *kv_);
-  memory_ =
-      std::make_unique<MemoryMonitor>(MemoryMonitor::Dependencies{*node_, *kv_, metrics_, log_},
-                                      memory_limits(config_), options_.owns_process);
+  memory_ = std::make_unique<MemoryMonitor>(
+      MemoryMonitor::Dependencies{*node_, *kv_, metrics_, log_}, memory_limits(config_));
   disk_monitor_ =
       std::make_unique<DiskMonitor>(DiskMonitor::Dependencies{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommandMonitor>(*node_, log_);
@@ -728,24 +727,13 @@ void NodeRuntime::log_drops(Instant now) {
   }
 }
 
-// Connections only count after their login, so that nobody else can keep the node trimming its
-// heap.
 void NodeRuntime::poll_memory(Instant now) {
-  size_t connections = http_ == nullptr ? 0 : http_->connections();
-  size_t tracked_bytes = 0;
   for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
     if (frontend != nullptr) {
-      resp::TrackingTable& tracking = frontend->context().tracking;
-      tracking.fit_memory_limit(memory_->bytes_max());
-      tracked_bytes += tracking.bytes();
-      connections += frontend->server().connections();
+      frontend->context().tracking.fit_memory_limit(memory_->bytes_max());
     }
   }
-  for (const auto& [port, logins] : logins_) {
-    connections -= logins.pending();
-  }
-  const size_t connection_bytes = config_.tls() ? 64 * 1024 : 8 * 1024;
-  memory_->poll(now, connections * connection_bytes + tracked_bytes);
+  memory_->poll(now);
 }
 
 void NodeRuntime::tell_lost_writes() {

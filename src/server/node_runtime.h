@@ -69,8 +69,7 @@ class NodeRuntime {
     // Controls what happens when the node fails or is removed from the cluster. If true, run()
     // returns. If false, the node keeps running and reports why it is not ready.
     bool ends_by_itself = false;
-    // True if the process runs only this node. The node may then return freed heap memory to the
-    // system, and use all file descriptors.
+    // True if the process runs only this node. The node may then use all file descriptors.
     bool owns_process = false;
     bool shares_loop = false;  // see os::Loop::Options::is_shared
     // The lock for the node's cache if other threads read that cache, and null otherwise.

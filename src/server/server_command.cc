@@ -163,6 +163,7 @@ void intercept_fatal_signals() {
 }
 
 int run(Config config, const std::vector<std::string>& doubts) {
+  os::start_background_purging();
   const os::Clock clock;
   const Logger log(clock, config.log_level, sink_of(config));
   log.info("start", {{"version", kVersion}, {"node", config.node}, {"pid", getpid()}});
@@ -327,7 +328,6 @@ int server_main(const Words& words) {
   if (const Status status = read_declarations(*config).status(); !status.ok()) {
     return wrong_settings(status.message());
   }
-  os::keep_freed_memory();
   os::ignore_broken_pipes();
   os::raise_descriptor_limit();
   // Only the owner may access new files, because the log and the snapshots contain all stored data.

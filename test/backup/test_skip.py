@@ -26,6 +26,9 @@ TOO_LARGE = b"".join([b"MULTI\r\n", *(b"SETRANGE k%d 8000000 x\r\n" % n for n in
 @pytest.fixture
 def three(directory, keep):
     with Cluster(directory, settings=SETTINGS) as made:
+        for node in made.nodes.values():
+            # Otherwise jemalloc maps memory far ahead, and limit_memory() would come too late.
+            node.environment["MALLOC_CONF"] = "retain:false,dirty_decay_ms:0"
         yield made.start()
         keep(made)
 
