@@ -26,7 +26,7 @@ LONGEST = ("test_long_commands", "test_runner_plain", "test_runner_session",
 # By default, a new node fills two 64 MiB log segments with zeros, and busy-polls before it sleeps.
 # Both reduce latency, which the gate does not measure, and are costly for the 700 nodes that it
 # starts.
-GATE_SETTINGS = {"storage.segment_bytes": "1MiB", "loop.spin": "0s"}
+GATE_SETTINGS = {"storage.segment_bytes": "1MiB"}
 MEMORY = "/dev/shm"
 MEMORY_BYTES_MIN = 3 << 30
 # Seconds. On an idle machine, every test of the gate takes less than a tenth of this.

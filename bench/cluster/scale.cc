@@ -77,7 +77,7 @@ class ScalingBench {
         seconds_(arguments.sized(4.0, 0.7, 0.05)),
         store_(arguments, directory + "/" + std::to_string(nodes), nodes,
                {"--cluster-groups", std::to_string(groups_), "--cluster-partitions",
-                std::to_string(groups_), "--loop-spin", "0s"}) {
+                std::to_string(groups_)}) {
     (void)store_.leader();
   }
 

@@ -330,9 +330,9 @@ QuorateStore::QuorateStore(const Arguments& arguments, const std::string& direct
   if (is_smallest_) {
     // A smoke test (--smallest) measures nothing. These flags make it use less CPU time, and keep a
     // busy machine from causing an unwanted election.
-    flags_.insert(flags_.end(), {"--storage-segment-bytes", "1MiB", "--loop-spin", "0s",
-                                 "--consensus-election-timeout-min", "1500ms",
-                                 "--consensus-election-timeout-max", "2s"});
+    flags_.insert(flags_.end(),
+                  {"--storage-segment-bytes", "1MiB", "--consensus-election-timeout-min", "1500ms",
+                   "--consensus-election-timeout-max", "2s"});
     if (std::ranges::count(flags_, "--cluster-groups") == 0) {
       flags_.insert(flags_.end(), {"--cluster-groups", "3"});
     }

@@ -38,7 +38,7 @@ PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sam
             "quorate::server::NodeRuntime::watch*", "quorate::node::Node::tick*"]
 # Each timer costs a loop iteration. These settings make heartbeats rare, and let the node finish
 # preparing the next log segment early.
-SETTINGS = {"loop.spin": "0us", "storage.engine": "plain", "storage.segment_bytes": "4MiB",
+SETTINGS = {"storage.engine": "plain", "storage.segment_bytes": "4MiB",
             "consensus.election_timeout_min": "4s", "consensus.election_timeout_max": "5s",
             "consensus.heartbeat_interval": "500ms", "consensus.lease": "3s"}
 # A request costs fewer instructions if it arrives before the node sleeps. This pause makes the node

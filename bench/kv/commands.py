@@ -43,7 +43,7 @@ ROUNDS = 3
 OUTLIER_ROUNDS = 7
 STRIDE = 61_813  # a prime, so that its multiples reach every position once
 # Polling for the next request would count as the cost of the last one.
-SETTINGS = {**STEADY, "cluster.partitions": 1, "loop.spin": "0s"}
+SETTINGS = {**STEADY, "cluster.partitions": 1}
 PLOT = ROOT / "docs/images/commands.svg"
 
 Row = collections.namedtuple("Row", "ratio ours_us theirs_us command case kind scale size")

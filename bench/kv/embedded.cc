@@ -335,7 +335,6 @@ void measure_embedded_cluster(Report& report, const Arguments& arguments,
   }
   if (arguments.smallest) {  // saves processor time, and prevents elections on a busy machine
     options.settings.insert({{"storage.segment_bytes", "1MiB"},
-                             {"loop.spin", "0s"},
                              {"cluster.groups", "1"},
                              {"consensus.election_timeout_min", "1500ms"},
                              {"consensus.election_timeout_max", "2s"}});

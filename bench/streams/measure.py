@@ -456,7 +456,7 @@ def main():
     options = parser.parse_args()
     report = Report(options.only)
     if options.smallest:
-        SETTINGS.update({**STEADY, "storage.segment_bytes": "1MiB", "loop.spin": "0s"})
+        SETTINGS.update({**STEADY, "storage.segment_bytes": "1MiB"})
     with tempfile.TemporaryDirectory(prefix="quorate-bench-", dir=options.dir) as made:
         measure_all(report, pathlib.Path(made), options)
     if options.json:

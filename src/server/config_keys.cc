@@ -470,9 +470,9 @@ constexpr ConfigKeySpec kKeys[] = {
      "three quarters of that RAM. The limit is split evenly among the machine's processes. CONFIG "
      "SET maxmemory overrides this setting.",
      set_state_memory},
-    {"loop.spin", "duration", "200us",
-     "How long an idle node busy-polls before it sleeps. A higher value lowers latency but uses "
-     "more CPU.",
+    {"loop.spin", "duration", "0s",
+     "How long an idle node busy-polls before it sleeps. A value such as 200us lowers "
+     "latency, but can double the CPU time at a moderate load.",
      duration<&Config::loop_spin>},
 
     {"log.level", "word", "info", "info, warning or error.", set_level},

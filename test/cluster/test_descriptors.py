@@ -100,7 +100,7 @@ def test_a_leak_at_the_http_port_locks_out_neither_operators_nor_health_checks(d
 @pytest.mark.unsanitized
 def test_a_node_without_free_descriptors_waits_and_then_recovers(directory):
     with (concurrent.futures.ThreadPoolExecutor() as pool,
-          Cluster(directory, count=1, settings={**SMALL_FILES, "loop.spin": "0s"}) as cluster):
+          Cluster(directory, count=1, settings=SMALL_FILES) as cluster):
         node = cluster.start().nodes[1]
         client = redis.Redis("127.0.0.1", node.resp, socket_timeout=30)
         assert client.set("before", "kept")

@@ -22,7 +22,7 @@ from redis_flows import conda
 HAPROXY_FILE = pathlib.Path(__file__).resolve().parents[2] / "deploy/haproxy/haproxy.cfg"
 ROOT_TOKEN = "r" * 48
 # One partition, as by default, so that a script can use any keys. The rest saves processor time.
-SETTINGS = {"cluster.partitions": 1, "storage.segment_bytes": "4MiB", "loop.spin": "0s"}
+SETTINGS = {"cluster.partitions": 1, "storage.segment_bytes": "4MiB"}
 
 
 def connect(port):

@@ -23,7 +23,7 @@ UNITS = """type/string type/incr type/list type/list-2 type/list-3 type/set type
 # These need DEBUG, a replica, or files that Redis saves.
 LEFT_OUT = "-needs:debug -needs:repl -needs:save -needs:pfdebug -large-memory"
 SECONDS_WITHOUT_PROGRESS = 300
-SETTINGS = {**STEADY, "cluster.partitions": 1, "loop.spin": "0s"}
+SETTINGS = {**STEADY, "cluster.partitions": 1}
 
 
 def fetch_tests():

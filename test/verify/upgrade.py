@@ -30,8 +30,7 @@ from redis_random import ONE_GROUP, random_commands, run_all
 PAUSE_SECONDS_MAX = 2.0
 WRITERS = 3
 # With small logs, each release also has to read the snapshots of the other.
-SETTINGS = {"storage.snapshot_log_bytes": "1MiB", "storage.segment_bytes": "1MiB",
-            "loop.spin": "0s"}
+SETTINGS = {"storage.snapshot_log_bytes": "1MiB", "storage.segment_bytes": "1MiB"}
 SCRIPT = "redis.call('zadd', KEYS[1], ARGV[1], ARGV[1]); return redis.call('incr', KEYS[2])"
 FINALIZE = "quorate cluster upgrade finalize"
 
