@@ -7,6 +7,7 @@ import subprocess
 import time
 
 import pytest
+import redis
 
 from cluster import GROUPS, Cluster, free_port
 from load import Load
@@ -140,13 +141,22 @@ def test_a_wiped_bootstrap_node_recovers_its_data_from_the_other_nodes(directory
         cluster.wait_healthy()
 
 
-@pytest.mark.parametrize("count, settings", [
+@pytest.mark.soak
+def test_slow_commands_trigger_a_snapshot_before_replay_gets_slow(directory):
+    with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
+        node = cluster.start().nodes[1]
+        client = redis.Redis(port=node.resp)
+        client.sadd("source", *range(20_000))
+        deadline = time.monotonic() + 20
+        while node.status()["groups"][1]["first"] <= 1:
+            assert time.monotonic() < deadline, "no log was cut"
+            client.sinterstore("copy", "source", "source")
+
+
+def test_a_node_restarts_from_a_snapshot_that_many_small_commands_have_triggered(directory):
+    count = 200_000
     # The change history makes the state larger than this log, so the ratio must be small.
-    pytest.param(200_000, {"storage.snapshot_log_bytes": "1MiB",
-                           "storage.snapshot_state_percent": 10}, id="short_log"),
-    pytest.param(2_000_000, {}, id="defaults", marks=pytest.mark.soak)])
-def test_many_small_commands_trigger_a_snapshot_before_replay_gets_slow(directory, count, settings):
-    """Two million small commands are below the log size that otherwise triggers a snapshot."""
+    settings = {"storage.snapshot_log_bytes": "1MiB", "storage.snapshot_state_percent": 10}
     with Cluster(directory, count=1, settings=settings) as cluster:
         cluster.start()
         node = cluster.nodes[1]

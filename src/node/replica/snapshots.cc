@@ -20,10 +20,11 @@ constexpr int kRestoreAttempts = 3;
 // instead. A peer that has the entry sends it within a few round trips.
 constexpr Duration kRepairTimeout = Duration::seconds(1);
 
-// A snapshot is also taken to keep restarts short: when replaying the log would take kReplayTime
-// longer than restoring a snapshot. Restoring is estimated at kRestoredPerMilli bytes per
-// millisecond.
+// A snapshot is also taken to keep restarts short. Replaying a group's log may take kReplayTime
+// longer than restoring a snapshot, which is estimated at kRestoredPerMilli bytes per millisecond.
+// Beyond that, all groups of a node share kSharedReplayTime, because one thread replays them all.
 constexpr Duration kReplayTime = Duration::millis(500);
+constexpr Duration kSharedReplayTime = Duration::seconds(7);
 constexpr uint64_t kRestoredPerMilli = 200'000;
 
 // Each step of a snapshot waits for the disk and for a turn of the event loop, and on a busy node
@@ -56,6 +57,7 @@ SnapshotTaker::~SnapshotTaker() {
   lifetime_.end();
   stop();
   set_behind(false);
+  set_excess_replay_time(Duration());
 }
 
 void SnapshotTaker::tick(Instant now) {
@@ -73,18 +75,26 @@ void SnapshotTaker::tick(Instant now) {
   }
   const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
   if (bytes < context_.options.snapshot_log_bytes && state_.replay_time() < kReplayTime) {
+    set_excess_replay_time(Duration());
     return;  // the common case; returning here avoids touching the state machine's memory
   }
   const uint64_t machine_bytes = state_bytes();
   const bool is_long = bytes >= context_.options.snapshot_log_bytes &&
                        bytes >= machine_bytes / 100 * context_.options.snapshot_machine_percent;
   const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoredPerMilli);
+  const Duration excess = state_.replay_time() - kReplayTime - Duration::millis(restore_millis);
+  set_excess_replay_time(std::max(excess, Duration()));
+  const bool is_slow = excess >= Duration() && context_.excess_replay_time >= kSharedReplayTime;
   // Take no new snapshot while a lagging follower keeps the log from being compacted up to the
   // previous snapshot: a new snapshot would free nothing.
-  if (!releasable_.has_value() &&
-      (is_long || state_.replay_time() >= kReplayTime + Duration::millis(restore_millis))) {
+  if (!releasable_.has_value() && (is_long || is_slow)) {
     start();
   }
+}
+
+void SnapshotTaker::set_excess_replay_time(Duration excess) {
+  context_.excess_replay_time = context_.excess_replay_time - excess_replay_time_ + excess;
+  excess_replay_time_ = excess;
 }
 
 // Throttles writes if snapshots cannot keep up, that is, if the group's log has grown to twice the
@@ -157,6 +167,7 @@ void SnapshotTaker::start() {
   writer_ = std::move(*writer);
   source_ = state_.machine().freeze();
   state_.forget_replay_time();
+  set_excess_replay_time(Duration());
   storage_.backlog().on_snapshot_begun(context_.clock.now());
   chunk_.clear();
   Writer(chunk_).stamp(state_.stamp());

@@ -74,6 +74,7 @@ class SnapshotTaker : private SnapshotJob {
   void stop();
   void check_backlog();
   void set_behind(bool is_behind);
+  void set_excess_replay_time(Duration excess);
   [[nodiscard]] bool is_log_needed() const;
   // Drops the log before the newest snapshot, unless a follower still needs some of it.
   void release_log();
@@ -84,6 +85,7 @@ class SnapshotTaker : private SnapshotJob {
   Instant hole_seen_ = Instant::never();  // when an applied entry was found unreadable
   bool is_requested_ = false;
   bool is_behind_ = false;
+  Duration excess_replay_time_;  // this group's part of Context::excess_replay_time
   SnapshotSender& sender_;
   raft::SnapshotMeta meta_;
   std::unique_ptr<state::SnapshotSource> source_;

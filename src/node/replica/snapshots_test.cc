@@ -40,6 +40,23 @@ TEST_F(LoadedNode, a_group_with_steady_writes_takes_snapshots) {
   EXPECT_GT(node_->counters().snapshots_taken, 2u);
 }
 
+TEST_F(LoadedNode, the_groups_of_a_node_share_one_limit_on_replay_time) {
+  options_.groups = 2;
+  start_and_lead();
+  // The simulated clock stands still while a command is applied.
+  const auto snapshots_after_applying = [this](GroupId id, int seconds) {
+    const_cast<GroupState&>(node_->group(id)->state()).add_replay_time(Duration::seconds(seconds));
+    for (int key = 0; key < 20; ++key) {
+      EXPECT_TRUE(put(std::to_string(key), "v").ok());
+    }
+    run_for(Duration::seconds(1));
+    return node_->counters().snapshots_taken;
+  };
+  EXPECT_EQ(snapshots_after_applying(GroupId(1), 5), 0u);
+  EXPECT_EQ(snapshots_after_applying(GroupId(2), 5), 1u);
+  EXPECT_EQ(snapshots_after_applying(GroupId(2), 2), 1u);
+}
+
 TEST_F(LoadedNode, the_log_is_kept_for_a_reader_up_to_a_limit) {
   options_.snapshot_machine_percent = 0;
   start_and_lead();

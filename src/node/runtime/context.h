@@ -140,6 +140,8 @@ struct Context {
   // it exceeds a limit, further reads are queued for later iterations, so that a client with many
   // reads cannot block the node.
   Duration reads_took;
+  // The time by which replaying the logs would exceed the groups' own allowances (SnapshotTaker).
+  Duration excess_replay_time;
 };
 
 }  // namespace quorate::node
