@@ -12,7 +12,6 @@
 #include "base/text.h"
 #include "bench/common/benches.h"
 #include "cli/bench_help.h"
-#include "os/process.h"
 
 namespace quorate::bench {
 namespace {

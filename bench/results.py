@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Repeats the comparisons of the README, each time with new servers. Then it writes
+"""Repeats the comparisons of the README. Then it writes
 bench/results.json, the README's table and its plot; commit all three. The machine should be idle.
 """
 import argparse
@@ -69,10 +69,10 @@ def busy_percent():
 def measure_valkey(options, size):
     use_peer("valkey")
     figures = json_of(sys.executable, ROOT / "bench/kv/valkey.py", "--runs", str(options.runs),
-                      "--dir", options.dir, *size)
+                      "--replicas", "2", "--only", *VALKEY_ROWS, "--dir", options.dir, *size)
     return [{"what": what, "peer": VALKEY,
              "runs": [ours | {f"peer_{key}": value for key, value in theirs.items()}
-                      for ours, theirs in zip(figures[row]["quorate"], figures[row]["replicated"])]}
+                      for ours, theirs in zip(figures[row]["quorate"], figures[row]["valkey"])]}
             for row, what in VALKEY_ROWS.items()]
 
 
@@ -114,7 +114,8 @@ def describe_run(quick):
     processor = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
     machine = f"{os.cpu_count()} cores of {processor[1] if processor else platform.machine()}"
     return {"date": str(datetime.date.today()), "commit": commit.strip(), "machine": machine,
-            "size": "quick" if quick else "full"}
+            "size": "quick" if quick else "full",
+            "build": "optimized" if pathlib.Path(BINARY).parent.name == "optimized" else "default"}
 
 
 def measure(options):
@@ -155,9 +156,11 @@ def table_of(results):
         lines.append(f"| {row['what']} | {row['peer']} | **{span(ratios(row))}** | {rate} | "
                      f"{ours}; {theirs} |")
     machines = " and ".join(sorted({part["machine"] for part in results.values()}))
+    builds = " and the ".join(sorted({part["build"] for part in results.values()}))
     lines += ["", f"![The same ratios as a plot]({PLOT.relative_to(ROOT)})", "",
               f"These are the ranges of [{len(speed_rows(results)[0]['runs'])} runs]"
-              f"({RESULTS.relative_to(ROOT)}), with all servers and the load on {machines}.", ""]
+              f"({RESULTS.relative_to(ROOT)}), with all servers and the load on {machines}. "
+              f"They measure the {builds} [build](docs/operations/performance.md#two-builds).", ""]
     if "memory" in results:
         peer = f"Redis {peers.VERSIONS['redis']}"
         lines += [f"| resident bytes | one Quorate node | {peer} | ratio |", "|---|---|---|---|",

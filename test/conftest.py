@@ -23,9 +23,8 @@ LONGEST = ("test_long_commands", "test_runner_plain", "test_runner_session",
            "test_fleet", "test_runner_pytest", "test_cache_backings", "test_workers", "test_queues",
            "test_tasks", "test_cache", "test_redis", "test_restarts", "test_stream_cluster",
            "test_processes", "test_python_examples")
-# By default, a new node fills two 64 MiB log segments with zeros, and busy-polls before it sleeps.
-# Both reduce latency, which the gate does not measure, and are costly for the 700 nodes that it
-# starts.
+# By default, a new node fills two 64 MiB log segments with zeros. That reduces latency, which the
+# gate does not measure, and is costly for the 700 nodes that it starts.
 GATE_SETTINGS = {"storage.segment_bytes": "1MiB"}
 MEMORY = "/dev/shm"
 MEMORY_BYTES_MIN = 3 << 30

@@ -2,13 +2,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """./dev bench valkey: compares three nodes with Valkey, under Valkey's own load generator.
 
-Valkey runs alone, and with two replicas. All servers sync every write to disk, but Valkey's primary
-does not wait for its replicas. On separate machines the leader or the primary limits the rate, so
-the table compares the processor time of that process.
+All servers sync every write to disk. On separate machines the leader limits the rate, so the table
+compares the processor time of that process with that of one Valkey. The servers take turns, and
+the result is the median of the ratios of these pairs, because the speed of a machine drifts.
 """
 import argparse
+import collections
 import contextlib
 import csv
+import functools
 import json
 import pathlib
 import statistics
@@ -19,38 +21,67 @@ import tempfile
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis")]
 
-from cluster import STEADY, Cluster  # noqa: E402
-from redis_servers import RedisProcess, connect, wait  # noqa: E402
+from cluster import BINARY, STEADY, Cluster, free_port  # noqa: E402
+from redis_servers import RedisProcess, RootClient, connect, wait  # noqa: E402
 
 RATE_LIMITER = ("local count = redis.call('incr', KEYS[1]) "
                 "if count == 1 then redis.call('expire', KEYS[1], 60) end return count")
-# The pipeline depth, the number of requests, the command, and the highest acceptable ratio to one
-# Valkey. The reads use the data of the rows before them.
+SET, GET = "SET key:__rand_int__ __data__".split(), "GET key:__rand_int__".split()
+EVAL = ["EVAL", RATE_LIMITER, "1", "limit:__rand_int__"]
+KEYS = 100_000
+# `target` is the highest acceptable ratio for the optimized build. With I/O threads, only the time
+# of the main thread counts.
+Row = collections.namedtuple("Row", "pipeline requests command target io_threads tls",
+                             defaults=(0, False))
 ROWS = {
-    "set": (1, 40_000, "SET key:__rand_int__ __data__".split(), 1.1),
-    "set_pipelined": (16, 240_000, "SET key:__rand_int__ __data__".split(), 1.0),
-    "get": (1, 60_000, "GET key:__rand_int__".split(), 1.0),
-    "get_pipelined": (16, 480_000, "GET key:__rand_int__".split(), 1.0),
-    "hset_pipelined": (16, 160_000, "HSET hash:__rand_int__ field __data__".split(), 1.0),
-    "lpush_pipelined": (16, 160_000, "LPUSH list __data__".split(), 1.1),
-    "lrange_100": (1, 10_000, "LRANGE list 0 99".split(), 1.0),
-    "zadd_pipelined": (16, 112_000, "ZADD zset __rand_int__ m:__rand_int__".split(), 1.4),
-    "xadd_pipelined": (16, 112_000, "XADD stream * field __data__".split(), 1.1),
-    "eval": (1, 25_000, ["EVAL", RATE_LIMITER, "1", "limit:__rand_int__"], 1.4),
+    "set": Row(1, 40_000, SET, 1.35),
+    "set_pipelined": Row(16, 240_000, SET, 0.9),
+    "get": Row(1, 60_000, GET, 1.05),
+    "get_pipelined": Row(16, 480_000, GET, 0.85),
+    "set_ex_pipelined": Row(16, 160_000, [*SET, "EX", "3600"], 0.9),
+    "hset_pipelined": Row(16, 160_000, "HSET hash:__rand_int__ field __data__".split(), 1.0),
+    "lpush_pipelined": Row(16, 160_000, "LPUSH list __data__".split(), 1.0),
+    "lrange_100": Row(1, 10_000, "LRANGE list 0 99".split(), 1.0),
+    "zadd_pipelined": Row(16, 112_000, "ZADD zset __rand_int__ m:__rand_int__".split(), 1.0),
+    "xadd_pipelined": Row(16, 112_000, "XADD stream * field __data__".split(), 1.0),
+    "eval": Row(1, 25_000, EVAL, 1.55),
+    "eval_pipelined": Row(16, 48_000, EVAL, 1.2),
+    "set_threads": Row(1, 40_000, SET, 1.1, io_threads=1),
+    "get_threads": Row(1, 60_000, GET, 0.7, io_threads=1),
+    "get_tls_threads": Row(1, 30_000, GET, 0.4, io_threads=1, tls=True),
 }
 DURABLE = ['save ""', "appendonly yes", "appendfsync always", "repl-diskless-sync-delay 0"]
 
 
+def certificates(directory):
+    folder = pathlib.Path(directory) / "certs"
+    if not folder.exists():
+        for number in "123":
+            subprocess.run([BINARY, "certs", "node", number, "--hosts", "localhost,127.0.0.1",
+                            "--dir", folder], check=True, capture_output=True)
+    return folder
+
+
 @contextlib.contextmanager
-def quorate(directory):
-    with Cluster(pathlib.Path(directory) / "cluster", 3,
-                 {**STEADY, "cluster.partitions": 1}) as cluster:
+def quorate(directory, io_threads=0, tls=False):
+    settings = {**STEADY, "cluster.partitions": 1}
+    if io_threads:
+        settings["loop.io_threads"] = io_threads
+    if tls:
+        settings["tls.directory"] = str(certificates(directory))
+    with Cluster(pathlib.Path(directory) / "cluster", 3, settings) as cluster:
+        if tls:
+            authority = certificates(directory) / "ca.pem"
+            for node in cluster.nodes.values():
+                node.client = functools.partial(RootClient, node.http, authority)
         cluster.start().wait_settled()
-        yield cluster.leader()
+        leader = cluster.leader()
+        yield leader
+        assert cluster.leader() is leader, "the leader has changed, so a follower was measured"
 
 
 @contextlib.contextmanager
-def valkey(directory, replicas):
+def valkey(directory, replicas, tls=False):
     with contextlib.ExitStack() as stack:
         def start(*lines):
             server = RedisProcess(directory, [*DURABLE, *lines], program="valkey-server")
@@ -60,59 +91,81 @@ def valkey(directory, replicas):
         for _ in range(replicas):
             replica = connect(start(f"replicaof 127.0.0.1 {primary.resp}").resp)
             wait(lambda it=replica: it.info()["master_link_status"] == "up", "no replication")
+        if tls:
+            client, primary.resp = connect(primary.resp), free_port()
+            client.config_set("tls-cert-file", f"{certificates(directory)}/node-1.pem",
+                              "tls-key-file", f"{certificates(directory)}/node-1.key",
+                              "tls-auth-clients", "no", "tls-port", primary.resp)
         yield primary
 
 
-SERVERS = {"quorate": quorate, "valkey": lambda directory: valkey(directory, 0),
-           "replicated": lambda directory: valkey(directory, 2)}
+def processor_seconds(server, thread="*"):
+    threads = pathlib.Path(f"/proc/{server.process.pid}/task").glob(f"{thread}/schedstat")
+    return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
 
 
-def processor_seconds(server):
-    threads = pathlib.Path(f"/proc/{server.process.pid}/task").glob("*/schedstat")
-    return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
-
-
-def run_row(server, pipeline, requests, command):
-    """Returns the rate and the processor time of a request. valkey-benchmark fails on any error."""
-    before = processor_seconds(server)
+def benchmark(server, row, *options):
+    """Returns the rate of requests. valkey-benchmark fails on any error."""
     output = subprocess.check_output(
-        ["valkey-benchmark", "--csv", "-p", str(server.resp), "-c", "50", "-P", str(pipeline),
-         "-n", str(requests), "-r", "100000", "-d", "64", "--", *command], text=True, timeout=300)
-    return {"per_second": round(float(list(csv.reader(output.splitlines()))[-1][-7])),
-            "cpu_us": round((processor_seconds(server) - before) / requests * 1e6, 2)}
+        ["valkey-benchmark", "--csv", "-p", str(server.resp), "-c", "50", "-P", str(row.pipeline),
+         "-n", str(row.requests), "-r", str(KEYS), "-d", "64", *["--tls", "--insecure"] * row.tls,
+         *options, "--", *row.command], text=True, timeout=300)
+    return round(float(list(csv.reader(output.splitlines()))[-1][-7]))
 
 
-def measure(directory, runs, divisor):
-    """Returns the results of each run, by row and server. The servers take turns."""
-    figures = {row: {name: [] for name in SERVERS} for row in ROWS}
-    for _ in range(runs):
-        for name, make in SERVERS.items():
-            with tempfile.TemporaryDirectory(dir=directory) as made, make(made) as server:
-                for row, (pipeline, requests, command, _) in ROWS.items():
-                    figures[row][name].append(
-                        run_row(server, pipeline, requests // divisor, command))
-                client = connect(server.resp)
-                assert client.llen("list") >= ROWS["lpush_pipelined"][1] // divisor
-                assert client.xlen("stream") >= ROWS["xadd_pipelined"][1] // divisor
-    return figures
+def run_row(server, row):
+    threads = {"cpu_us": "*", "main_thread_us": server.process.pid}
+    before = {name: processor_seconds(server, thread) for name, thread in threads.items()}
+    result = {"per_second": benchmark(server, row)}
+    for name, thread in threads.items():
+        seconds = processor_seconds(server, thread) - before[name]
+        result[name] = round(seconds / row.requests * 1e6, 2)
+    return result
+
+
+def measure(directory, row, options):
+    """Returns the results of each run, by server. Each row gets new servers."""
+    with quorate(directory, row.io_threads, row.tls) as ours, \
+            valkey(directory, options.replicas, row.tls) as theirs:
+        for server in ours, theirs:  # the reads need data
+            benchmark(server, row._replace(pipeline=16, requests=KEYS, command=SET), "--sequential")
+            benchmark(server, ROWS["lpush_pipelined"]._replace(requests=800, tls=row.tls))
+        runs = [(run_row(ours, row), run_row(theirs, row)) for _ in range(options.runs)]
+        if length := {"LPUSH": "LLEN list", "XADD": "XLEN stream"}.get(row.command[0]):
+            assert connect(ours.resp).execute_command(length) >= options.runs * row.requests
+    return dict(zip(("quorate", "valkey"), zip(*runs)))
+
+
+def print_row(name, row, runs):
+    def median(server, figure):
+        return statistics.median(run[figure] for run in runs[server])
+    counted = "main_thread_us" if row.io_threads else "cpu_us"
+    ratios = [ours[counted] / theirs["cpu_us"] for ours, theirs in zip(*runs.values())]
+    print(f"{name:20}{median('quorate', 'cpu_us'):9.2f}{median('quorate', 'main_thread_us'):13.2f}"
+          f"{median('valkey', 'cpu_us'):8.2f}{statistics.median(ratios):7.2f}{row.target:8}"
+          f"  {min(ratios):.2f} to {max(ratios):.2f}", flush=True)
 
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench valkey", description=__doc__)
-    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--only", nargs="+", choices=ROWS, default=ROWS, metavar="ROW",
+                        help=", ".join(ROWS))
+    parser.add_argument("--runs", type=int, default=7)
+    parser.add_argument("--replicas", type=int, default=0,
+                        help="give Valkey replicas; its primary does not wait for them")
     parser.add_argument("--quick", action="store_true", help="send a tenth of the requests")
     parser.add_argument("--dir", type=pathlib.Path, default=ROOT / "build/bench-data")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="save results to FILE")
     options = parser.parse_args()
     options.dir.mkdir(parents=True, exist_ok=True)
-    figures = measure(options.dir.resolve(), options.runs, 10 if options.quick else 1)
-    print(f"{'median microseconds':20}{'Quorate':>9}{'Valkey':>8}{'ratio':>7}{'target':>8}"
-          f"{'replicated Valkey':>19}{'ratio':>7}")
-    for row, (*_, target) in ROWS.items():
-        ours, alone, replicated = (statistics.median(run["cpu_us"] for run in runs)
-                                   for runs in figures[row].values())
-        print(f"{row:20}{ours:9.2f}{alone:8.2f}{ours / alone:7.2f}{target:8}{replicated:19.2f}"
-              f"{ours / replicated:7.2f}")
+    print("median microseconds   Quorate  main thread  Valkey  ratio  target  range")
+    figures = {}
+    for name in options.only:
+        row = ROWS[name]._replace(requests=ROWS[name].requests // (10 if options.quick else 1))
+        with tempfile.TemporaryDirectory(dir=options.dir.resolve(),
+                                         ignore_cleanup_errors=True) as directory:
+            figures[name] = measure(directory, row, options)
+        print_row(name, row, figures[name])
     if options.json:
         options.json.write_text(json.dumps(figures))
 
