@@ -36,14 +36,13 @@ std::vector<std::string> arguments_of(const HostOptions& options) {
           std::to_string(options.port),
           options.directory,
           std::to_string(options.priority),
-          std::to_string(options.spin_us),
           std::to_string(options.snapshot_mb),
           options.is_smallest ? "smallest" : "usual",
           std::to_string(options.prefer),
           options.places ? "places" : "stays"};
 }
 
-constexpr int kNodeArguments = 13;
+constexpr int kNodeArguments = 12;
 
 // Keeps all leaders on one node, such as the node that generates the load. Every 200 ms, transfers
 // all leaderships of this node to the preferred node.
@@ -64,8 +63,7 @@ std::string address_of(const HostOptions& options, uint32_t node) {
   return "127.0.0.1:" + std::to_string(options.port + node);
 }
 
-InProcessHost::InProcessHost(const HostOptions& options)
-    : loop({Duration::micros(options.is_smallest ? 0 : options.spin_us)}) {
+InProcessHost::InProcessHost(const HostOptions& options) : loop(os::Loop::Options()) {
   const std::string directory = options.directory + "/" + std::to_string(options.id);
   std::filesystem::create_directories(directory);
   os::Disk::Options disk_options;
@@ -162,11 +160,10 @@ int node_main(int argc, char** argv) {
   options.port = static_cast<uint16_t>(std::atoi(argv[5]));
   options.directory = argv[6];
   options.priority = std::atoi(argv[7]);
-  options.spin_us = std::atoll(argv[8]);
-  options.snapshot_mb = std::atoll(argv[9]);
-  options.is_smallest = std::string(argv[10]) == "smallest";
-  options.prefer = static_cast<uint32_t>(std::atoi(argv[11]));
-  options.places = std::string(argv[12]) == "places";
+  options.snapshot_mb = std::atoll(argv[8]);
+  options.is_smallest = std::string(argv[9]) == "smallest";
+  options.prefer = static_cast<uint32_t>(std::atoi(argv[10]));
+  options.places = std::string(argv[11]) == "places";
   InProcessHost host(options);
   if (options.prefer != 0) {
     yield_leadership(host, NodeId(options.prefer));

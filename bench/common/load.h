@@ -37,7 +37,6 @@ struct HostOptions {
   uint16_t port = 0;      // node n listens on port + n
   std::string directory;  // node n uses directory/n
   int priority = 0;
-  int64_t spin_us = 0;
   int64_t snapshot_mb = 64;
   bool is_smallest = false;  // for a smoke test: no busy polling, long election timeouts
   uint32_t prefer = 0;       // a NodeProcess hands its leaderships to this node; 0: it keeps them

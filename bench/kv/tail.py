@@ -1,0 +1,163 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""./dev bench tail: the latency of SET across a snapshot, beside Valkey's across a log rewrite.
+
+Both servers hold a million keys, sync every write, and get 5,000 requests a second, of which half
+are writes. The load is an open loop: a request's latency counts from the time at which it was due.
+"""
+import argparse
+import concurrent.futures
+import gc
+import itertools
+import pathlib
+import random
+import select
+import socket
+import statistics
+import sys
+import tempfile
+import time
+
+from valkey import ROOT, ROWS, benchmark, connect, processor_seconds, quorate, valkey, wait
+
+sys.path.append(str(ROOT / "bench"))
+
+from results import save_plot  # noqa: E402
+
+PLOT = ROOT / "docs/images/tail.svg"
+KEYS, RATE, CONNECTIONS = 1_000_000, 5_000, 50
+SECONDS, SNAPSHOT_AT = 20, 5
+VALUE = b"$100\r\n" + b"v" * 100 + b"\r\n"
+SET = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n" + VALUE
+GET = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:%012d\r\n"
+
+
+def open_loop(port):
+    """Returns the due time in seconds and the latency in milliseconds of each SET, and the longest
+    delay of the load generator itself. Request n uses connection n modulo CONNECTIONS."""
+    gc.disable()
+    total = RATE * SECONDS
+    is_write = [random.random() < 0.5 for _ in range(total)]
+    links = [socket.create_connection(("127.0.0.1", port)) for _ in range(CONNECTIONS)]
+    poller, awaited, received = select.epoll(), {}, {}
+    for number, link in enumerate(links):
+        link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        poller.register(link, select.EPOLLIN)
+        awaited[link.fileno()], received[link.fileno()] = number, b""
+    writes, sent, answered, own_delay, begin = [], 0, 0, 0, time.monotonic()
+    while answered < total:
+        while sent < total and (delay := time.monotonic() - begin - sent / RATE) >= 0:
+            request = SET if is_write[sent] else GET
+            links[sent % CONNECTIONS].sendall(request % random.randrange(KEYS))
+            sent, own_delay = sent + 1, max(own_delay, delay)
+        assert time.monotonic() < begin + SECONDS + 30, "the server does not respond"
+        # The timeout of epoll itself has a resolution of only a millisecond.
+        select.select([poller], [], [], -delay if sent < total else 1)
+        for descriptor, _ in poller.poll(0):
+            number = awaited[descriptor]
+            data = received[descriptor] + links[number % CONNECTIONS].recv(1 << 16)
+            while data and len(data) >= len(reply := b"+OK\r\n" if is_write[number] else VALUE):
+                assert data.startswith(reply), data
+                if is_write[number]:
+                    writes.append((number / RATE, (time.monotonic() - begin - number / RATE) * 1e3))
+                data, number, answered = data[len(reply):], number + CONNECTIONS, answered + 1
+            awaited[descriptor], received[descriptor] = number, data
+    return sorted(writes), own_delay * 1e3
+
+
+def take_snapshot(node):
+    """Opening a backup makes the leader write a snapshot."""
+    def snapshots():
+        return set((node.data / "snapshots").iterdir())
+    before, client, query = snapshots(), node.client(), f"?backup={random.getrandbits(31)}&group=1"
+    wait(lambda: client.call("POST", "/cluster/backup/open" + query).json().get("ready"),
+         "no snapshot")
+    assert client.call("POST", "/cluster/backup/close" + query).status < 300
+    assert snapshots() - before, "the node has reused an old snapshot"
+
+
+def wait_for_rewrite(server):
+    client = connect(server.resp)
+    wait(lambda: not client.info("persistence")["aof_rewrite_in_progress"], "no end of the rewrite")
+    assert client.info("persistence")["aof_last_bgrewrite_status"] == "ok"
+
+
+def rewrite_log(server):
+    wait_for_rewrite(server)
+    connect(server.resp).bgrewriteaof()
+    wait_for_rewrite(server)
+
+
+def run(server, snapshot):
+    """Returns the samples of open_loop(), and the figures of the run."""
+    before = processor_seconds(server)
+    with concurrent.futures.ProcessPoolExecutor(1) as pool:
+        load = pool.submit(open_loop, server.resp)
+        time.sleep(SNAPSHOT_AT)
+        snapshot(server)
+        assert not load.done(), "the snapshot has outlasted the load"
+        writes, own_delay = load.result()
+    latencies = [latency for _, latency in writes]
+    per_mille = statistics.quantiles(latencies, n=1_000)
+    return writes, {"p50": per_mille[499], "p99": per_mille[989], "p99.9": per_mille[998],
+                    "max": max(latencies), "generator's delay": own_delay,
+                    "% of a core": (processor_seconds(server) - before) / SECONDS * 100}
+
+
+def draw_plot(runs):
+    from matplotlib.figure import Figure  # pylint: disable=import-outside-toplevel
+    image = Figure((9, 3.4), layout="constrained")
+    panels = image.subplots(1, len(runs), sharey=True)
+    for axes, (name, results) in zip(panels, runs.items()):
+        for writes, _ in results:
+            slowest = {begin: max(latency for _, latency in part) for begin, part in
+                       itertools.groupby(writes, lambda write: int(write[0] * 4) / 4)}
+            axes.plot(slowest.keys(), slowest.values(), color="C0", alpha=0.5, linewidth=1)
+        axes.axvline(SNAPSHOT_AT, color="black", linestyle=":", label="snapshot or rewrite begins")
+        axes.set(title=f"{name}, {len(results)} runs", xlabel="seconds", yscale="log")
+        axes.yaxis.set_major_formatter("{x:g}")
+        axes.grid(alpha=0.3)
+    panels[0].set_ylabel("slowest SET in 250 ms, in ms")
+    panels[0].legend(loc="upper right")
+    save_plot(image, PLOT)
+
+
+def print_figures(title, figures):
+    print(f"{title:18}", "  ".join(f"{name} {value:6.2f}" for name, value in figures.items()),
+          flush=True)
+
+
+def medians(rows):
+    return {name: statistics.median(row[name] for row in rows) for name in rows[0]}
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="./dev bench tail", description=__doc__)
+    parser.add_argument("--runs", type=int, default=10)
+    parser.add_argument("--plot", action="store_true", help=f"write {PLOT.relative_to(ROOT)}")
+    parser.add_argument("--dir", type=pathlib.Path, default=ROOT / "build/bench-data")
+    options = parser.parse_args()
+    options.dir.mkdir(parents=True, exist_ok=True)
+    runs = {"Quorate": [], "Valkey": []}
+    with tempfile.TemporaryDirectory(dir=options.dir.resolve()) as directory, \
+            quorate(directory) as ours, valkey(directory, 0) as theirs:
+        fill = ROWS["set_pipelined"]._replace(requests=KEYS,
+                                              command=["SET", "key:__rand_int__", "v" * 100])
+        for server in ours, theirs:
+            benchmark(server, fill, "--sequential", "-r", str(KEYS))
+        wait_for_rewrite(theirs)
+        print("latencies of SET in milliseconds")
+        for _ in range(options.runs):
+            for name, server, snapshot in zip(runs, (ours, theirs), (take_snapshot, rewrite_log)):
+                runs[name].append(run(server, snapshot))
+                print_figures(name, runs[name][-1][1])
+    for name, results in runs.items():
+        print_figures(f"median of {name}", medians([figures for _, figures in results]))
+    print_figures("median ratio", medians([{name: one[name] / other[name] for name in one}
+                                           for (_, one), (_, other) in zip(*runs.values())]))
+    if options.plot:
+        draw_plot(runs)
+
+
+if __name__ == "__main__":
+    main()
