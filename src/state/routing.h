@@ -47,7 +47,7 @@ void begin_routed(const RoutingHeader& routing, std::string& out);
   return status.reason() == Reason::kSettingsChanged;
 }
 // Returns a copy of `failure` with the given code, and with `prefix` prepended to the message. The
-// Reason is dropped, except that a misrouted request stays recognizable, so that it can be retried.
+// Reason is dropped, except for the two that decide about a retry: kSettingsChanged and kForgotten.
 [[nodiscard]] Status recoded(const Status& failure, Code code, std::string_view prefix = {});
 
 }  // namespace quorate::state
