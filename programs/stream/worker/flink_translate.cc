@@ -495,7 +495,12 @@ Result<FlinkSink> sink_of(const kernel::ConnectorTable& table, bool is_updating,
           "a file as the sink of a query that updates or deletes its earlier results. Use a Kafka "
           "topic as the sink");
     }
-    options->insert({{"format", "json"}, {"json.encode.decimal-as-plain-number", "true"}});
+    // A file is hidden until Flink has closed it, which takes 30 minutes by default. With these
+    // options, each check closes all open files.
+    options->insert({{"format", "json"},
+                     {"json.encode.decimal-as-plain-number", "true"},
+                     {"sink.rolling-policy.check-interval", "10 s"},
+                     {"sink.rolling-policy.rollover-interval", "1 ms"}});
     return FlinkSink{create_table(table.name + "$sink", columns, *options)};
   }
   options->insert(
