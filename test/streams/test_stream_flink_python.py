@@ -13,6 +13,7 @@ import urllib.parse
 
 import pytest
 
+import builder_model
 from cluster import BINARY
 from test_stream_cluster import ENGINE, pytestmark, quorate, status, wait_until
 from test_stream_flink import WITHIN, open_site, refusal_of, site
@@ -63,10 +64,14 @@ def random_stream(chance, rows):
         groups.reduce(lambda left, right: max(left, right, key=repr))])
 
 
+def events_in(job, topic, kafka):
+    return job.source("events", COLUMNS, time="t", delay=1, timestamps="ms", topic=topic, idle=3600,
+                      **kafka)
+
+
 def random_job(seeds, kafka, source="events", prefix=""):
     job = streams.Job("random", on_error="skip")
-    rows = job.source("events", COLUMNS, time="t", delay=1, timestamps="ms", topic=source,
-                      idle=3600, **kafka)
+    rows = events_in(job, source, kafka)
     for seed in seeds:
         random_stream(random.Random(seed), rows).sink(f"{prefix}{seed}", **kafka)
     return job
@@ -144,12 +149,20 @@ def bounded(script):
     return script.replace("watermark = ", "stop = 'latest', watermark = ")
 
 
+def model_events():
+    return builder_model.Stream(
+        (row["t"], dict.fromkeys(COLUMNS) | row | {"t": builder_model.time_of(row["t"])})
+        for row in events())
+
+
 def check_random_jobs(site, seeds):
     accepted = [seed for seed in seeds if not refusal_of(bounded(random_job([seed], KAFKA).sql()))]
     name = new_topic(site, events())
     found = assert_same_rows(
         site, name, lambda prefix: bounded(random_job(accepted, site.kafka, name, prefix).sql()),
         accepted)
+    for seed, rows in found.items():
+        assert rows == random_stream(random.Random(seed), model_events()).counts(), seed
     print(f"seeds {seeds}: all {len(accepted)} accepted jobs were right")
     assert sum(map(bool, found.values())) > len(seeds) // 2
 
@@ -158,6 +171,21 @@ def check_random_jobs(site, seeds):
 def test_random_jobs_of_the_builder_give_the_same_rows(site):
     first = random.randrange(1 << 28)
     check_random_jobs(site, range(first, first + 15))
+
+
+@pytest.mark.soak
+def test_sessions_by_several_keys_give_the_same_rows(site):
+    name = new_topic(site, events())
+
+    def sessions(rows):
+        return rows.key_by("k", "n").window(streams.session(8)).aggregate(total=streams.sum("id"))
+
+    def script_of(prefix):
+        job = streams.Job(name)
+        sessions(events_in(job, name, site.kafka)).sink(prefix + "sessions", **site.kafka)
+        return bounded(job.sql())
+    found = assert_same_rows(site, name, script_of, ["sessions"])
+    assert found["sessions"] == sessions(model_events()).counts()
 
 
 @pytest.mark.soak
@@ -259,7 +287,7 @@ def test_a_step_runs_once_for_all_of_its_readers(site):
 def expected_of(name, records):
     """Computes a job of system E in plain Python."""
     def shown(millis):
-        return str(datetime.datetime(1970, 1, 1) + datetime.timedelta(milliseconds=millis))
+        return str(builder_model.time_of(millis))
     if name != "stateful":
         return {(one["id"], one["value"] * (2 if name == "simple" else 4),
                  shown(one["timestamp"])): 1 for one in records
@@ -305,6 +333,11 @@ def test_a_job_of_system_e_is_exact_although_a_task_manager_is_killed(site, name
     assert "the last error in Flink" in status(site.cluster, name)["error"]
     site.cancel(name)
     assert found == site.rows(local["topic"]) == expected
+
+
+def numbers_in(directory):
+    return sorted(json.loads(line)["n"] for path in directory.glob("part-*")
+                  for line in path.read_text().splitlines())
 
 
 @pytest.mark.soak
@@ -356,10 +389,10 @@ def test_a_job_keeps_its_state_when_it_is_resumed_rescaled_or_repaired(site, has
     assert "ZeroDivisionError" in error and "The arguments were: 35" in error, error
     site.submit(name, script.replace("0 //", "0 *"), "--from", name, runner=runner)
     assert "chk-" in check(2)["external_path"]
+    copied = site.result(name, site.job_of(name), lambda: numbers_in(site.directory / name),
+                         sent * has_file)
     site.cancel(name)
-    assert sent * has_file == sorted(json.loads(line)["n"]
-                                     for path in (site.directory / name).glob("part-*")
-                                     for line in path.read_text().splitlines())
+    assert copied == sent * has_file
 
 
 SMALL_MANAGERS = """
