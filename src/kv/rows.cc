@@ -46,6 +46,11 @@ bool is_meta_row(std::string_view key, redis::MetaRowKind meta_rows) {
          key[kMetaKindAt] == static_cast<char>(meta_rows);
 }
 
+// No in-memory data is derived from the elements of collections.
+bool is_element_row(std::string_view key) {
+  return key.size() > 1 && key[0] == redis::kRowMark && key[1] != 0;
+}
+
 bool is_subscription(std::string_view table_key) {
   return is_meta_row(table_key, redis::MetaRowKind::kSubscriptions);
 }
@@ -87,7 +92,7 @@ void RedisRows::erase_all(std::span<const Table::Cursor> rows) {
 }
 
 void RedisRows::note_erased(std::string_view key, std::string_view record) {
-  const bool is_valid = derive(key, record, -1);
+  const bool is_valid = is_element_row(key) || derive(key, record, -1);
   ASSERT(is_valid);
   change_cost_.charge_erase(key.size(), record.size());
 }
@@ -169,19 +174,24 @@ void RedisRows::drop_prefix(const std::string& prefix, uint64_t at_once) {
 bool RedisRows::erase_rows(std::string_view prefix, uint64_t rows_per_step, uint64_t& left) {
   // A batch stays in the CPU cache until it is erased.
   constexpr uint64_t kBatchStepsMax = 16;
+  constexpr uint64_t kBytesPerStep = 8'192;
   std::vector<Table::Cursor> batch;
   for (;; batch.clear()) {
     Table::Cursor at = table_.at_or_after(prefix);
     const auto has_more = [&] { return at.valid() && at.key().starts_with(prefix); };
     uint64_t bytes = 0;
-    const auto steps = [&] { return batch.size() / rows_per_step + bytes / 8'192; };
-    for (; has_more() && steps() < std::min(left, kBatchStepsMax); at.next()) {
+    const uint64_t steps_max = std::min(left, kBatchStepsMax);
+    // This avoids a division by `rows_per_step`, which would cost as much as visiting the row.
+    const auto has_room = [&] {
+      return batch.size() + bytes / kBytesPerStep * rows_per_step < steps_max * rows_per_step;
+    };
+    for (; has_more() && has_room(); at.next()) {
       batch.push_back(at);
       bytes += at.key().size() + at.record().size();
     }
     const bool is_done = !has_more();
     erase_all(batch);
-    left -= std::min(left, steps());
+    left -= std::min(left, batch.size() / rows_per_step + bytes / kBytesPerStep);
     if (is_done || left == 0) {
       return is_done;
     }

@@ -341,7 +341,7 @@ Ref OrderedIndex::erase(std::string_view key) {
   return path.found;
 }
 
-void OrderedIndex::erase_all(std::span<const Ref> refs) {
+[[gnu::noinline]] void OrderedIndex::erase_all(std::span<const Ref> refs) {
   while (!refs.empty()) {
     erase_some(refs, begin_change(entries_.key(refs.front()), {}));
   }

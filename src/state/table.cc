@@ -354,7 +354,8 @@ void Table::erase(const LookupHint& place) {
   entries_.free(place.path_.found);
 }
 
-void Table::erase_all(std::span<const Cursor> entries) {
+// This is flattened because, for small entries, the calls would cost as much as the work.
+[[gnu::flatten]] void Table::erase_all(std::span<const Cursor> entries) {
   std::vector<Ref> refs;
   refs.reserve(entries.size());
   for (const Cursor& entry : entries) {
@@ -385,7 +386,7 @@ bool Table::erase(std::string_view key) {
 
 // Copy-on-write for a snapshot in progress: saves a key's old record before its first change,
 // unless the snapshot has already passed that key. REQUIRES: freeze_ is set.
-void Table::keep_old(const LookupHint& place) {
+[[gnu::noinline]] void Table::keep_old(const LookupHint& place) {
   if ((freeze_->has_cursor && place.key_ <= freeze_->cursor) || !freeze_->may_contain(place.key_) ||
       MUTANT(snapshot_misses_changed_entry)) {
     return;
