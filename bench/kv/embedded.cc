@@ -11,9 +11,9 @@
 #include <filesystem>
 #include <functional>
 #include <future>
+#include <random>
 #include <thread>
 
-#include "base/prng.h"
 #include "bench/common/bare.h"
 #include "bench/common/benches.h"
 #include "quorate/database.h"
@@ -235,7 +235,7 @@ class EmbeddedBench {
   void add_session_latency(size_t sessions) {
     constexpr std::chrono::microseconds kInterval(50);
     const auto calls = static_cast<uint64_t>(2 * load_time_ / kInterval);
-    Prng prng(1);
+    std::minstd_rand prng(1);
     Histogram took;  // used on the node's thread until `finished` is set
     std::promise<void> finished;
     const std::future<void> all = finished.get_future();
@@ -256,12 +256,13 @@ class EmbeddedBench {
   }
 
   // Reads or, in 30 % of the calls, writes a session. Fails the run if the session is missing.
-  void use_session(size_t number, Prng& prng, const ConcurrentCallers::Completion& completed) {
+  void use_session(size_t number, std::minstd_rand& prng,
+                   const ConcurrentCallers::Completion& completed) {
     const auto done = [completed](auto result) {
       value_or_fail(std::move(result));
       completed();
     };
-    if (prng.bernoulli(30, 100)) {
+    if (prng() % 100 < 30) {
       leader().put_async(numbered_key(number), kEmbeddedValue, {.ttl = kSessionTtl}, done);
     } else {
       leader().get_async(numbered_key(number), {}, done);
@@ -269,7 +270,7 @@ class EmbeddedBench {
   }
 
   void add_session_rate(size_t sessions) {
-    Prng prng(1);
+    std::minstd_rand prng(1);
     size_t next = 0;
     ConcurrentCallers callers(128, [&](const ConcurrentCallers::Completion& completed) {
       use_session(next++ % sessions, prng, completed);
@@ -282,26 +283,26 @@ class EmbeddedBench {
   // The value names the load, so that a key of an earlier load cannot pass the check.
   void add_put_rate(const std::string& name, size_t count, size_t batch) {
     const std::string value = name + std::string(16 - name.size(), '.');
-    Prng prng(1);
+    std::minstd_rand prng(1);
     ConcurrentCallers callers(count, [&](const ConcurrentCallers::Completion& completed) {
       const auto done = [completed](auto result) {
         value_or_fail(std::move(result));
         completed();
       };
       if (batch == 1) {
-        return leader().put_async(numbered_key(prng.below(kRateKeys)), value, {}, done);
+        return leader().put_async(numbered_key(prng() % kRateKeys), value, {}, done);
       }
       Database::Pairs pairs(batch);
       std::ranges::generate(pairs,
-                            [&] { return std::pair(numbered_key(prng.below(kRateKeys)), value); });
+                            [&] { return std::pair(numbered_key(prng() % kRateKeys), value); });
       leader().put_many_async(std::move(pairs), {}, done);
     });
     const std::vector<NamedValue> rates = callers.run(leader(), load_time_, batch);
     const size_t samples = std::min(keys_, callers.completions() * batch);
-    Prng replay(1);
+    std::minstd_rand replay(1);
     uint64_t found = 0;
     for (size_t sample = 0; sample < samples; ++sample) {
-      if (value_or_fail(leader().get(numbered_key(replay.below(kRateKeys)))).value == value) {
+      if (value_or_fail(leader().get(numbered_key(replay() % kRateKeys))).value == value) {
         ++found;
       }
     }
