@@ -117,7 +117,7 @@ def crc32c(data):
 
 def hello(sender):
     """As in docs/formats/rpc.md."""
-    text = b"QRTE" + struct.pack("<HHQQII", 7, 0, 0, 77, sender, 0)
+    text = b"QRTE" + struct.pack("<HHQQII", 8, 0, 0, 77, sender, 0)
     return text + crc32c(text)
 
 

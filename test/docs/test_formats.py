@@ -17,7 +17,7 @@ ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 CONSTANT = re.compile(r"constexpr (?:char|uint\d+_t) (k\w*(?:Version|Format|FormatLevel)) = (\d+);")
 # The last versions of the development builds with format level 0. Their logs and snapshots have
 # another meaning, so no later build may accept them.
-OLD_DIRECTORY, OLD_BACKUP, OLD_HELLO = 14, 5, 6
+OLD_DIRECTORY, OLD_BACKUP, OLD_HELLO = 15, 6, 7
 
 
 def crc32c(data):

@@ -17,7 +17,7 @@
 
 namespace quorate::cli {
 
-inline constexpr uint32_t kBackupFormat = 6;
+inline constexpr uint32_t kBackupFormat = 7;
 
 // One log index per group. Every write acknowledged before the time `at_ms` is at or before the
 // index of its group.

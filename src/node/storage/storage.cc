@@ -23,7 +23,7 @@ struct FileCopyNames {
 constexpr FileCopyNames kCopies[] = {{"identity", "identity.new"},
                                      {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
-constexpr uint8_t kIdentityVersion = 15;
+constexpr uint8_t kIdentityVersion = 16;
 constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
 constexpr const char* kProgramName = "version";
 constexpr size_t kProgramBytesMax = 100;
