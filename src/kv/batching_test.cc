@@ -72,6 +72,18 @@ class ObservedReplica {
     (void)state.apply(command, {.at = now, .index = ++index_});
     state.end_speculation(nullptr);
   }
+  // Runs the commands like a script, and checks that their effects reproduce the same state.
+  void speculate_and_replay(const std::string& commands, Stamp now) {
+    std::string bytes;
+    encode(RedisBatch{.is_speculative = true, .commands = commands}, bytes);
+    SpeculationResult result;
+    state.begin_speculation();
+    state.speculate(bytes, {.at = now, .index = ++index_}, result);
+    const uint64_t digest = state.digest();
+    state.end_speculation(nullptr);
+    apply(*decode_command(result.command), now);
+    ASSERT_EQ(state.digest(), digest);
+  }
   void restore(const std::string& image) {
     state.restore_begin();
     ASSERT_TRUE(state.restore_piece(image).ok() && state.restore_end().ok());
@@ -103,6 +115,16 @@ class BatchingTest : public ::testing::TestWithParam<uint64_t> {
       default: return word;
     }
   }
+  std::string command_from(const std::string& pattern) {
+    std::vector<std::string> words;
+    std::istringstream input(pattern);
+    for (std::string word; input >> word;) {
+      words.push_back(expand(word));
+    }
+    std::string command;
+    redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
+    return command;
+  }
   // Returns encoded commands. A pattern is often repeated, which keeps its collection open.
   std::vector<std::string> generate() {
     std::vector<std::string> commands(1 + prng.below(40));
@@ -111,12 +133,7 @@ class BatchingTest : public ::testing::TestWithParam<uint64_t> {
       if (pattern.empty() || prng.below(3) == 0) {
         pattern = kBatchedPatterns[prng.below(std::size(kBatchedPatterns))];
       }
-      std::vector<std::string> words;
-      std::istringstream input(pattern);
-      for (std::string word; input >> word;) {
-        words.push_back(expand(word));
-      }
-      redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
+      command = command_from(pattern);
     }
     return commands;
   }
@@ -164,6 +181,17 @@ TEST_P(BatchingTest, a_pipeline_equals_its_commands_one_by_one_with_snapshots_in
       single.apply(background, now);
     }
     ASSERT_EQ(batched.observations(), single.observations()) << round;
+  }
+}
+
+TEST_P(BatchingTest, replayed_effects_reproduce_the_state_of_the_speculative_execution) {
+  batched.apply(SetKeyspace{.revision = 1, .bytes_max = 12'000}, now);
+  batched.speculate_and_replay(command_from("set fixed 1 exat 1800000000"), now);
+  for (int round = 0; round < 400; ++round) {
+    now = now + Duration::millis(static_cast<int64_t>(prng.below(100)));
+    batched.speculate_and_replay(joined(generate()) + command_from("set session 1 px 4000"), now);
+    now = now + Duration::millis(round % 3 == 0 ? 3'900 : 0);
+    batched.speculate_and_replay(command_from("expireat fixed 1800000000"), now);
   }
 }
 

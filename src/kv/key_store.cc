@@ -212,6 +212,7 @@ void KeyStore::make_room(KeyspaceId keyspace, Stamp at) {
   }
 }
 
+// Even if the first key of the expiry queue was only queued early, expired keys may follow it.
 Status KeyStore::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
                             bool has_grown) const {
   Status status = spaces_.check_room(keyspace, keys, bytes, has_grown);

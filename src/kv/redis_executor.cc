@@ -632,8 +632,12 @@ void RedisStore::remove(redis::DbKey at, bool keeps_rows) {
   keys_.remove(find_for_write(at), Change::Kind::kDelete, keeps_rows);
 }
 
+// An unchanged expiry time gets no revision, so the command is not among the effects of a script.
+// It must then change nothing at all, and so must not work on the expiry queue.
 void RedisStore::expire(redis::DbKey at, Stamp expires) {
-  keys_.touch(find_for_write(at), expires);
+  KeyHandle& handle = handle_of(at);
+  keys_.find_without_cleanup(handle, now_);
+  keys_.touch(handle, expires);
 }
 
 void RedisStore::put_row(const Table::LookupHint& place, std::string_view value) {
