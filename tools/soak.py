@@ -27,6 +27,8 @@ PR_SET_CHILD_SUBREAPER = 36
 # `command`.
 Part = collections.namedtuple("Part", "about command failure repeat", defaults=(None, None))
 UNIT_TEST = r"^(?:FAILED +|(?:FAIL|CRASH|TIMEOUT) | *\d+/\d+ Test +#\d+: (?=.*\*\*\*[FET]))(\S+)"
+BLACK_BOX_TEST = r"^(?:FAILED|ERROR) (test/.*?)(?: - .*)?$"
+WITH_THREADS = "QUORATE_LOOP_IO_THREADS=2 ./dev pytest"
 BENCHES = "core kv lock queue embedded services redundancy"
 FUZZED = ("coherence|http|kv|listener|meta|node|os|programs_quorate_backup|programs_runner_plan|"
           "programs_worker|raft|redis|resp|rpc|server|service|state|test_fuzz|verb|wal")
@@ -47,7 +49,9 @@ PARTS = {
                    "./dev verify --minutes 3"),
     "black-box": Part("the black-box tests with the mark soak: loads, Kafka and other peers",
                       "./dev pytest --soak",
-                      r"^(?:FAILED|ERROR) (test/.*?)(?: - .*)?$", "./dev pytest --soak {}"),
+                      BLACK_BOX_TEST, "./dev pytest --soak {}"),
+    "threads": Part("the black-box tests of the gate, with I/O threads",
+                    WITH_THREADS, BLACK_BOX_TEST, WITH_THREADS + " {}"),
     "web": Part("the browser tests with large data and all accessibility checks",
                 "SOAK=1 ./dev web"),
     "benches": Part("each bench in its quick form",
@@ -66,12 +70,15 @@ PARTS = {
     "asan": Part("the unit tests under the address and undefined-behaviour sanitizers",
                  "./dev test --preset asan", UNIT_TEST, "./dev test --preset asan {}"),
     "asan-nodes": Part("the black-box tests of the gate under the same sanitizers",
-                       "./dev pytest --preset asan", r"^(?:FAILED|ERROR) (test/.*?)(?: - .*)?$",
+                       "./dev pytest --preset asan", BLACK_BOX_TEST,
                        "./dev pytest --preset asan {}"),
     "mutants": Part("the simulator must catch each deliberate bug", "./dev sim --mutants",
                     r"^(\w+) .* SURVIVED$", "./dev sim --mutants --mutant {}"),
     "tsan": Part("the unit tests under the thread sanitizer",
                  "./dev test --preset tsan", UNIT_TEST, "./dev test --preset tsan {}"),
+    "tsan-nodes": Part("the black-box tests of the gate, with I/O threads, under that sanitizer",
+                       WITH_THREADS + " --preset tsan", BLACK_BOX_TEST,
+                       WITH_THREADS + " --preset tsan {}"),
     "suites": Part("the test suites of other projects, by quorate test", "./dev suites"),
     "redis": Part("programs for Redis: flows, their own tests, and jobs during a few failovers",
                   "./dev suites redis --jobs 2000 --faults 4 --server Quorate",
@@ -79,7 +86,7 @@ PARTS = {
     "tcl": Part("Redis's own tests, against three nodes", "./dev suites tcl"),
     "long": Part("the black-box tests of the gate, with longer loops",
                  "QUORATE_LONG=1 ./dev pytest",
-                 r"^(?:FAILED|ERROR) (test/.*?)(?: - .*)?$", "QUORATE_LONG=1 ./dev pytest {}"),
+                 BLACK_BOX_TEST, "QUORATE_LONG=1 ./dev pytest {}"),
 }
 
 Run = collections.namedtuple("Run", "name result seconds repeats log")

@@ -138,7 +138,7 @@ void Connection::start() {
     deadline_ = since_ + all_->limits().handshake_timeout;
   }
   stream_->handshake([self = shared_from_this()](const IoError& error) {
-    const bool is_clear = is_in_the_clear(error);
+    const bool is_clear = error == in_the_clear();
     if ((error && !is_clear) || self->phase_ != Phase::kHandshake) {
       self->close();
       return;
@@ -160,6 +160,9 @@ void Connection::start() {
 void Connection::note_login() {
   if (ticket_ != nullptr) {
     std::exchange(ticket_, nullptr)->log_in();
+  }
+  if (is_open()) {
+    stream_->note_login();
   }
 }
 

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "listener/io_threads.h"
 #include "login/budget.h"
 
 namespace quorate::listener {
@@ -37,6 +38,7 @@ ConnectionSet::~ConnectionSet() = default;
 
 Result<uint16_t> ConnectionSet::listen(const ListenOptions& options) {
   logins_ = options.logins;
+  io_threads_ = options.io_threads;
   auto port = std::make_shared<uint16_t>(0);
   Result<std::unique_ptr<Listener>> listener =
       loop_.listen(options, [self = weak_from_this(), port](std::unique_ptr<Stream> stream) {
@@ -212,6 +214,9 @@ void ConnectionSet::run_woken() {
     connection->on_woken();
   }
   running_.clear();
+  if (io_threads_ != nullptr) {
+    io_threads_->flush();  // the loop may block on the disk before it runs another handler
+  }
 }
 
 void ConnectionSet::queue(std::shared_ptr<Connection> connection) {

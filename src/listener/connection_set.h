@@ -160,6 +160,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   const std::shared_ptr<ByteBudget> output_;
   std::vector<std::unique_ptr<Listener>> listeners_;
   login::Budget* logins_ = nullptr;
+  IoThreads* io_threads_ = nullptr;
   TimeoutSweep<uint64_t, Connection> sweep_;
   decltype(sweep_)::Connections connections_;  // by connection id
   uint64_t accepted_ = 0;

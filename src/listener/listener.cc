@@ -10,7 +10,9 @@
 #include <limits>
 
 #include "base/assert.h"
+#include "listener/io_threads.h"
 #include "listener/poller.h"
+#include "listener/socket_stream.h"
 #include "login/tls.h"
 
 namespace quorate::listener {
@@ -49,6 +51,10 @@ Status TlsServerContext::reload() {
       return wrong(files_.client_authority);
     }
     context->set_verify_mode(ssl::verify_peer | ssl::verify_fail_if_no_peer_cert, error);
+    // Without this, OpenSSL fails the handshake of a client that tries to resume a session.
+    constexpr unsigned char kSessionContext[] = "quorate";
+    ::SSL_CTX_set_session_id_context(context->native_handle(), kSessionContext,
+                                     sizeof(kSessionContext));
   }
   context_ = std::move(context);
   return Status::success();
@@ -162,10 +168,12 @@ struct Listener::State : std::enable_shared_from_this<State> {
     IoError ignored;
     socket.set_option(tcp::no_delay(true), ignored);
     enable_keepalive(socket);
-    if (tls) {
-      accepted(make_tls_stream(std::move(socket), tls->context()));
+    auto stream =
+        std::make_unique<SocketStream>(poller, std::move(socket), tls ? tls->context() : nullptr);
+    if (io_threads == nullptr) {
+      accepted(std::move(stream));
     } else {
-      accepted(make_plain_stream(poller, std::move(socket)));
+      accepted(io_threads->wrap(std::move(stream)));
     }
   }
 
@@ -187,8 +195,9 @@ struct Listener::State : std::enable_shared_from_this<State> {
   tcp::acceptor acceptor;
   asio::steady_timer timer;
   std::shared_ptr<const TlsServerContext> tls;  // null: plaintext
-  std::shared_ptr<Poller> poller;               // for plaintext connections
+  std::shared_ptr<Poller> poller;
   login::Budget* logins = nullptr;
+  IoThreads* io_threads = nullptr;
   Accepted accepted;
   uint16_t port = 0;
 };
@@ -208,11 +217,10 @@ Result<std::unique_ptr<Listener>> Listener::open(asio::io_context& loop,
   auto state = std::make_shared<State>(loop, std::move(accepted));
   state->tls = options.tls;
   state->logins = options.logins;
-  if (options.tls == nullptr) {
-    Result<std::shared_ptr<Poller>> poller = Poller::open(loop);
-    RETURN_IF_ERROR(poller);
-    state->poller = std::move(*poller);
-  }
+  state->io_threads = options.io_threads;
+  Result<std::shared_ptr<Poller>> poller = Poller::open(loop);
+  RETURN_IF_ERROR(poller);
+  state->poller = std::move(*poller);
   RETURN_IF_ERROR(bind(state->acceptor, *endpoint, options.is_shared));
   state->port = state->acceptor.local_endpoint().port();
   state->accept();

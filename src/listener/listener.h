@@ -59,6 +59,8 @@ class TlsServerContext {
 
 namespace quorate::listener {
 
+class IoThreads;
+
 struct ListenOptions {
   std::string address = "127.0.0.1";            // numeric, or "localhost"
   uint16_t port = 0;                            // 0: any free port
@@ -69,6 +71,8 @@ struct ListenOptions {
   // Limits the connections that have not logged in, unless it is null. It must outlive the server,
   // and be the same for all its addresses.
   login::Budget* logins = nullptr;
+  // Serves the sockets of clients that have logged in, unless it is null. The same rules apply.
+  IoThreads* io_threads = nullptr;
 };
 
 // Checks that no socket listens at the address in `options`, not even one with SO_REUSEPORT.

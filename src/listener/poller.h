@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Poller: reports which plaintext connections are ready, with one system call for all of them.
+// Poller: reports which client connections are ready, with one system call for all of them.
 //
 // Asio tries to read a socket again after every read, because it does not know that the socket is
 // empty. With one command per read, that wastes a system call and an asynchronous operation for
-// each command. So plaintext connections are in a separate epoll set, which is nested in the epoll
+// each command. So client connections are in a separate epoll set, which is nested in the epoll
 // set of the event loop. The set is edge-triggered, and a read that does not fill its buffer has
 // emptied the socket. A command and its response then cost one read and one write.
 //
@@ -36,6 +36,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
     // `events` has the epoll flags, or is zero if the call results from again(). The object may
     // destroy itself during the call.
     virtual void on_ready(uint32_t events) = 0;
+    // This call results from again_slowly(), and may destroy the object too.
+    virtual void on_slow_call() = 0;
 
    protected:
     ~Pollable() = default;
@@ -59,6 +61,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
   void later(Stream::Done done, const IoError& error, size_t size);
 
   static constexpr Token kNone = UINT64_MAX;
+  // One handler of the event loop serves this many clients, and then lets other handlers run.
+  static constexpr size_t kClientsAtOnce = 32;
 
  private:
   // The maximum number of events per epoll_wait(). The next call returns the remaining ones.

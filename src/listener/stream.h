@@ -3,8 +3,8 @@
 // protocols.
 //
 // One read and one write may be in progress at a time. The stream must live until their callbacks
-// have run; close() makes them run soon, with an error. Callbacks run on the loop, never inside the
-// call. A stream is not thread-safe.
+// have run; close() makes them run soon, with an error unless the operation had already ended.
+// Callbacks run on the loop, never inside the call. A stream is not thread-safe.
 #pragma once
 
 #include <boost/asio/buffer.hpp>
@@ -14,10 +14,6 @@
 #include <vector>
 
 #include "base/function.h"
-
-namespace boost::asio::ssl {
-class context;
-}
 
 namespace quorate::login {
 class Budget;
@@ -37,9 +33,13 @@ class Stream {
   // the ticket is pending. REQUIRES: handshake() has not been called.
   virtual void set_ticket(const std::shared_ptr<login::Ticket>&) {}
   // An encrypted stream needs this before the first read or write. If a peer sends plaintext to a
-  // TLS port, the error satisfies is_in_the_clear(). The caller may then write an error message to
+  // TLS port, the error equals in_the_clear(). The caller may then write an error message to
   // the peer. It must ignore any input and close the stream.
   virtual void handshake(UniqueFunction<void(const IoError&)> done) = 0;
+  // Allows the stream to do its work on another thread from now on (io_threads.h). Operations may
+  // be in progress, and further calls do nothing. REQUIRES: the handshake has succeeded.
+  virtual void note_login() {}
+  // The caller must not access `into` until `done` is called, not even after close().
   virtual void read_some(boost::asio::mutable_buffer into, Done done) = 0;
   // Writes all the buffers, and then calls `done`. The bytes must stay valid and unchanged until
   // then.
@@ -61,19 +61,8 @@ class Stream {
   [[nodiscard]] virtual std::string peer() const = 0;
 };
 
-[[nodiscard]] bool is_in_the_clear(const IoError& error);
-
-class Poller;
-
-[[nodiscard]] std::unique_ptr<Stream> make_plain_stream(std::shared_ptr<Poller> poller,
-                                                        boost::asio::ip::tcp::socket socket);
-[[nodiscard]] std::unique_ptr<Stream> make_tls_stream(
-    boost::asio::ip::tcp::socket socket, std::shared_ptr<boost::asio::ssl::context> context);
-
-// "address:port" of the other side of a socket, for logs.
-[[nodiscard]] std::string peer_of(const boost::asio::ip::tcp::socket& socket);
-// Returns the number of bytes in a TCP socket's send queue. This works even after a connection
-// reset. Returns SIZE_MAX if the socket is closed.
-[[nodiscard]] size_t unacknowledged_of(int descriptor);
+[[nodiscard]] inline IoError in_the_clear() {
+  return boost::system::errc::make_error_code(boost::system::errc::protocol_not_supported);
+}
 
 }  // namespace quorate::listener

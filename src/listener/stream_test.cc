@@ -14,7 +14,7 @@
 #include <string>
 #include <vector>
 
-#include "listener/poller.h"
+#include "listener/socket_stream.h"
 
 namespace quorate::listener {
 namespace {
@@ -30,7 +30,7 @@ class PlainStreams : public ::testing::Test {
     poller_ = *poller;
     tcp::acceptor acceptor(loop_, tcp::endpoint(asio::ip::make_address("127.0.0.1"), 0));
     peer_.connect(acceptor.local_endpoint());
-    stream_ = make_plain_stream(poller_, acceptor.accept());
+    stream_ = std::make_unique<SocketStream>(poller_, acceptor.accept(), nullptr);
     run();
   }
 
@@ -132,10 +132,12 @@ TEST_F(PlainStreams, a_write_to_a_full_socket_completes_when_the_peer_has_read) 
 
 TEST_F(PlainStreams, an_asynchronous_write_continues_after_a_partial_immediate_write) {
   const std::string large(8'000'000, 'y');
-  const size_t taken = stream_->write_now(asio::buffer(large));
+  size_t taken = 0;  // the kernel may enlarge its buffer between two calls
+  while (const size_t size = stream_->write_now(asio::buffer(large) + taken)) {
+    taken += size;
+  }
   ASSERT_GT(taken, 0u);
   ASSERT_LT(taken, large.size());
-  EXPECT_EQ(stream_->write_now(asio::buffer("z", 1)), 0u);
   const std::string rest = large.substr(taken);
   write(rest);
   EXPECT_EQ(hear(large.size()), large);
@@ -161,7 +163,8 @@ TEST_F(PlainStreams, a_destroyed_stream_gets_no_callbacks) {
   tcp::acceptor acceptor(loop_, tcp::endpoint(asio::ip::make_address("127.0.0.1"), 0));
   tcp::socket second_peer(loop_);
   second_peer.connect(acceptor.local_endpoint());
-  std::unique_ptr<Stream> second = make_plain_stream(poller_, acceptor.accept());
+  std::unique_ptr<Stream> second =
+      std::make_unique<SocketStream>(poller_, acceptor.accept(), nullptr);
   run();
   IoError second_error;
   std::string into(100, '\0');
@@ -199,7 +202,7 @@ TEST_F(PlainStreams, clients_that_are_ready_together_are_served_a_few_at_a_time)
   };
   for (size_t i = 0; i < kClients; ++i) {
     peers.emplace_back(loop_).connect(acceptor.local_endpoint());
-    streams.push_back(make_plain_stream(poller_, acceptor.accept()));
+    streams.push_back(std::make_unique<SocketStream>(poller_, acceptor.accept(), nullptr));
   }
   run();
   read_all();

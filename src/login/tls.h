@@ -15,6 +15,9 @@
 
 namespace quorate::login {
 
+// A ticket is charged this much memory when its handshake begins.
+inline constexpr size_t kHandshakeBytes = 128 * 1024;
+
 // The client chooses the key exchange, and OpenSSL's defaults include one that costs the server 200
 // times as much as X25519. A budget cannot interrupt such a step.
 [[nodiscard]] inline Status allow_only_cheap_key_exchanges(SSL_CTX* context) {
@@ -45,7 +48,6 @@ class MeteredSocket {
   // earlier, so that silent and waiting connections need little memory.
   void await_input(UniqueFunction<void(const Error&)> done) {
     auto step = [this, done = std::move(done)](const Error& error) mutable {
-      constexpr size_t kHandshakeBytes = 128 * 1024;
       if (error || has_peer_left()) {
         return done(boost::asio::error::connection_aborted);
       }

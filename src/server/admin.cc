@@ -9,6 +9,7 @@
 #include <set>
 #include <utility>
 
+#include "login/budget.h"
 #include "meta/state.h"
 #include "meta/topology.h"
 #include "os/process.h"
@@ -831,6 +832,7 @@ void NodeAdmin::collect() {
   collect_write_stalls(deps_.node.write_stalls(), metrics);
   collect_damage();
   collect_layout();
+  collect_threads();
   const wal::Stats wal = deps_.node.storage().wal().stats();
   set_counter(metrics, "quorate_wal_flushes_total", "Flushes of the write-ahead log.", wal.flushes);
   set_counter(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
@@ -903,6 +905,21 @@ void NodeAdmin::collect_layout() {
             is_lease_short() ? 1 : 0);
   set_counter(metrics, "quorate_net_saved_bytes_total", "Bytes that compression has saved.",
               deps_.packing.saved_bytes());
+}
+
+void NodeAdmin::collect_threads() {
+  const auto report = [this](const std::string& thread, Duration time) {
+    Counter& counter = deps_.metrics.counter(
+        "quorate_process_thread_cpu_micros_total",
+        "Processor time of the event loop's thread and of each I/O thread, in microseconds.",
+        {{"thread", thread}});
+    counter.add(static_cast<uint64_t>(time.micros()) - counter.value());
+  };
+  report("loop", login::thread_cpu_time());
+  const std::vector<Duration> times = deps_.io_threads.cpu_times();
+  for (size_t number = 0; number < times.size(); ++number) {
+    report("io-" + std::to_string(number), times[number]);
+  }
 }
 
 void NodeAdmin::update_lag() {

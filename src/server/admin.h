@@ -12,6 +12,7 @@
 #include "base/metrics.h"
 #include "env/clock.h"
 #include "http/admin.h"
+#include "listener/io_threads.h"
 #include "meta/commands.h"
 #include "node/node.h"
 #include "node/placement.h"
@@ -79,6 +80,7 @@ class NodeAdmin final : public http::Admin {
     Metrics& metrics;
     const LongCommandMonitor& long_commands;
     const Backups& backups;
+    const listener::IoThreads& io_threads;
   };
   explicit NodeAdmin(const Dependencies& deps);
 
@@ -146,6 +148,7 @@ class NodeAdmin final : public http::Admin {
   void collect();
   void collect_damage();
   void collect_layout();
+  void collect_threads();
 
   Dependencies deps_;
   const Instant begun_;

@@ -474,6 +474,10 @@ constexpr ConfigKeySpec kKeys[] = {
      "How long an idle node busy-polls before it sleeps. A value such as 200us lowers "
      "latency, but can double the CPU time at a moderate load.",
      duration<&Config::loop_spin>},
+    {"loop.io_threads", "number", "0",
+     "Number of threads in each process that read, write and encrypt for clients after their "
+     "login. With 0, the event loop does this itself. Use them only if cores are idle.",
+     count<&Config::io_threads, 0, 16>},
 
     {"log.level", "word", "info", "info, warning or error.", set_level},
 };

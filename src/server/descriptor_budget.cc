@@ -6,6 +6,7 @@
 
 #include "base/limits.h"
 #include "http/server.h"
+#include "listener/io_threads.h"
 #include "state/spill_disk.h"
 
 namespace quorate::server {
@@ -47,7 +48,9 @@ Result<DescriptorBudget> divide_descriptors(const Config& config,
   RETURN_IF_ERROR(check_descriptor_limit(process.limit, process.is_owned));
   const uint64_t total = process.is_owned ? process.limit : process.limit / 2;
   DescriptorBudget budget;
-  budget.files = kFixedDescriptors + std::min(descriptors_for_files(config), total / 4);
+  budget.files = kFixedDescriptors +
+                 config.io_threads * listener::IoThreads::kDescriptorsPerThread +
+                 std::min(descriptors_for_files(config), total / 4);
   // Two nodes have two links while both are dialling.
   budget.peers = limits::kGreetingLinksMax + std::min<uint64_t>(2 * limits::kNodesMax, total / 16);
   const uint64_t clients = total - budget.files - budget.peers;

@@ -193,6 +193,7 @@ Result<std::unique_ptr<NodeRuntime>> NodeRuntime::open(const Config& config, con
                                                        const Options& options) {
   std::unique_ptr<NodeRuntime> assembly(new NodeRuntime(config, log, options));
   RETURN_IF_ERROR(assembly->reserve_descriptors());
+  RETURN_IF_ERROR(assembly->open_loop());
   RETURN_IF_ERROR(assembly->open_node());
   RETURN_IF_ERROR(assembly->open_access());
   if (config.tls()) {
@@ -310,9 +311,17 @@ Status NodeRuntime::prepare_crash_guard(node::Options& options) {
   return Status::success();
 }
 
+Status NodeRuntime::open_loop() {
+  loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin, options_.shares_loop});
+  Result<std::unique_ptr<listener::IoThreads>> io_threads =
+      listener::IoThreads::start(loop_->context(), config_.io_threads);
+  RETURN_IF_ERROR(io_threads);
+  io_threads_ = std::move(*io_threads);
+  return Status::success();
+}
+
 Status NodeRuntime::open_node() {
   const Instant begun = clock_.now();
-  loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin, options_.shares_loop});
   os::Disk::Options disk;
   disk.engine =
       config_.disk_engine == "plain" ? os::Disk::EngineKind::kPlain : os::Disk::EngineKind::kUring;
@@ -357,9 +366,9 @@ Status NodeRuntime::open_node() {
   backups_ = std::make_unique<Backups>(Backups::Dependencies{*node_, *kv_, *placement_, log_});
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
-  admin_ = std::make_unique<NodeAdmin>(
-      NodeAdmin::Dependencies{config_, clock_, *loop_, *disk_, *net_, *packing_, *node_,
-                              *placement_, *services_, metrics_, *long_commands_, *backups_});
+  admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Dependencies{
+      config_, clock_, *loop_, *disk_, *net_, *packing_, *node_, *placement_, *services_, metrics_,
+      *long_commands_, *backups_, *io_threads_});
   caches_ =
       std::make_unique<CacheServiceHost>(services_->of<service::cache::Verbs>(), *node_,
                                          RedisLink::Environment{loop_->context(), *loop_, clock_},
@@ -439,6 +448,7 @@ listener::ListenOptions NodeRuntime::listen_options(std::string_view port, const
   listen.is_shared = config_.processes > 1;
   listen.logins =
       &logins_.try_emplace(port, clock_, *loop_, login::Budget::Options()).first->second;
+  listen.io_threads = io_threads_.get();
   return listen;
 }
 

@@ -21,6 +21,7 @@
 #include "http/server.h"
 #include "kv/api.h"
 #include "kv/keyspaces.h"
+#include "listener/io_threads.h"
 #include "login/budget.h"
 #include "node/node.h"
 #include "node/placement.h"
@@ -129,6 +130,7 @@ class NodeRuntime {
   [[nodiscard]] Status prepare_crash_guard(node::Options& options);
   void register_machines();
   void open_console();
+  [[nodiscard]] Status open_loop();
   [[nodiscard]] Status open_node();
   [[nodiscard]] Status check_cluster(uint64_t cluster) const;
   [[nodiscard]] Status open_access();
@@ -165,6 +167,7 @@ class NodeRuntime {
   // Callbacks that are still queued in the loop release their replies when it is destroyed.
   std::unique_ptr<resp::LargeReplies> large_replies_;
   std::unique_ptr<os::Loop> loop_;
+  std::unique_ptr<listener::IoThreads> io_threads_;
   std::unique_ptr<os::Disk> disk_;
   std::unique_ptr<os::Net> net_;
   std::unique_ptr<rpc::CompressingNet> packing_;  // wraps net_ with compression

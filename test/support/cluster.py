@@ -26,6 +26,8 @@ STOP_WITHIN = 30.0
 LOG_TAIL_LINES = 60
 # Settings of every cluster, unless its test gives others. conftest.py adds those of the gate.
 SETTINGS = {}
+if _io_threads := os.environ.get("QUORATE_LOOP_IO_THREADS"):
+    SETTINGS["loop.io_threads"] = int(_io_threads)
 # For tests that never retry a request. The long timeouts prevent an election when a busy machine
 # briefly deschedules a leader.
 STEADY = {"consensus.election_timeout_min": "1500ms", "consensus.election_timeout_max": "2s"}

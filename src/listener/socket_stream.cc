@@ -1,0 +1,278 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "listener/socket_stream.h"
+
+#include <boost/asio/error.hpp>
+
+#include <utility>
+
+#include "base/assert.h"
+#include "login/tls.h"
+
+namespace quorate::listener {
+namespace {
+
+namespace asio = boost::asio;
+using asio::ip::tcp;
+
+// A write yields after one full TLS record, because a single callback of the loop may start the
+// writes to thousands of subscribers.
+constexpr size_t kEncryptedBytesAtOnce = 16 * 1024;
+
+std::string peer_of(const tcp::socket& socket) {
+  IoError error;
+  const tcp::endpoint endpoint = socket.remote_endpoint(error);
+  if (error) {
+    return "unknown";
+  }
+  const std::string address = endpoint.address().to_string();
+  const bool six = endpoint.address().is_v6();
+  return (six ? "[" + address + "]" : address) + ":" + std::to_string(endpoint.port());
+}
+
+}  // namespace
+
+SocketStream::SocketStream(std::shared_ptr<Poller> poller, tcp::socket socket,
+                           std::shared_ptr<asio::ssl::context> tls)
+    : peer_(peer_of(socket)), is_encrypted_(tls != nullptr) {
+  IoError ignored;  // attach() fails for an invalid descriptor
+  socket_ = Socket::adopt(socket.release(ignored), std::move(tls));
+  attach(std::move(poller));
+}
+
+// ---- events -------------------------------------------------------------------------------------
+
+void SocketStream::on_ready(uint32_t events) {
+  awaits_call_ = awaits_call_ && events != 0;
+  socket_->note_events(events);
+  if (is_metered()) {
+    return queue_step();
+  }
+  if (is_upload(into_)) {
+    schedule_read();
+  }
+  serve(!is_upload(into_));
+}
+
+void SocketStream::on_slow_call() {
+  awaits_slow_call_ = false;
+  serve(true);
+}
+
+// A stream has only one such call pending, so that it cannot fill a batch of the poller.
+void SocketStream::schedule_call() {
+  if (!std::exchange(awaits_call_, true)) {
+    poller_->again(token_);
+  }
+}
+
+// A callback may detach or destroy the stream, so no member is used after the first one has run.
+void SocketStream::serve(bool may_read) {
+  Done on_read;
+  Socket::Transfer received;
+  if (may_read && can_read()) {
+    received = receive();
+    if (received.is_blocked) {
+      schedule_read();
+    } else {
+      on_read = std::move(reading_);
+    }
+  }
+  if (can_write()) {
+    send();
+    if (const std::optional<IoError> result = std::exchange(write_result_, std::nullopt)) {
+      std::exchange(writing_, nullptr)(*result, written_);
+    }
+  }
+  if (on_read) {
+    on_read(received.error, received.size);
+  }
+}
+
+// ---- before the login ---------------------------------------------------------------------------
+
+void SocketStream::set_ticket(const std::shared_ptr<login::Ticket>& ticket) {
+  if (is_encrypted_) {
+    metering_ = std::make_unique<Metering>();
+    metering_->ticket = ticket;
+  }
+}
+
+bool SocketStream::is_metered() const {
+  return metering_ != nullptr && metering_->ticket->is_pending();
+}
+
+void SocketStream::queue_step() {
+  if (metering_->has_queued_step || !(can_read() || can_write())) {
+    return;
+  }
+  metering_->has_queued_step = true;
+  metering_->ticket->run(metering_->lifetime.guard([this] {
+    metering_->has_queued_step = false;
+    serve(true);
+  }));
+}
+
+void SocketStream::handshake(UniqueFunction<void(const IoError&)> done) {
+  Done on_done = [done = std::move(done)](const IoError& error, size_t) mutable { done(error); };
+  if (!is_encrypted_) {
+    return poller_->later(std::move(on_done), {}, 0);
+  }
+  stage_ = Stage::kSilent;
+  read_some({}, std::move(on_done));
+}
+
+// ---- reading ------------------------------------------------------------------------------------
+
+void SocketStream::read_some(asio::mutable_buffer into, Done done) {
+  ASSERT(!reading_, "a read is already in progress");
+  reading_ = std::move(done);
+  if (token_ == Poller::kNone) {
+    return abort_operations();
+  }
+  into_ = into;
+  schedule_read();
+}
+
+void SocketStream::schedule_read() {
+  if (!can_read()) {
+    return;
+  }
+  if (is_metered()) {
+    queue_step();
+  } else if (!is_upload(into_)) {
+    schedule_call();
+  } else if (!std::exchange(awaits_slow_call_, true)) {
+    poller_->again_slowly(token_);
+  }
+}
+
+Socket::Transfer SocketStream::receive() {
+  if (stage_ == Stage::kOpen) {
+    return socket_->receive(into_);
+  }
+  if (std::exchange(stage_, Stage::kHandshake) == Stage::kSilent) {
+    // The client may have given up while its first step was waiting.
+    if (is_closed_by_peer(descriptor())) {
+      return {.error = asio::error::connection_aborted};
+    }
+    if (is_metered()) {
+      metering_->ticket->charge_memory(login::kHandshakeBytes);
+    }
+  }
+  const Socket::Transfer result = socket_->handshake();
+  if (!result.is_blocked) {
+    stage_ = Stage::kOpen;
+  }
+  return result;
+}
+
+// ---- writing ------------------------------------------------------------------------------------
+
+void SocketStream::write(std::vector<asio::const_buffer> pieces, Done done) {
+  ASSERT(!writing_, "a write is already in progress");
+  writing_ = std::move(done);
+  if (token_ == Poller::kNone) {
+    return abort_operations();
+  }
+  pieces_ = std::move(pieces);
+  piece_ = written_ = 0;
+  skip_sent(0);
+  send();
+  if (write_result_.has_value()) {
+    schedule_call();
+  }
+}
+
+// TLS cannot take back a record that the socket has only partly accepted, so it needs write().
+size_t SocketStream::write_now(asio::const_buffer bytes) {
+  ASSERT(!writing_, "a write is already in progress");
+  if (socket_ == nullptr || is_encrypted_) {
+    return 0;
+  }
+  return socket_->send({&bytes, 1}).size;
+}
+
+void SocketStream::send() {
+  const size_t before = written_;
+  while (!write_result_.has_value()) {
+    if (is_encrypted_ && written_ - before >= kEncryptedBytesAtOnce) {
+      return schedule_call();
+    }
+    const Socket::Transfer sent = socket_->send(std::span(pieces_).subspan(piece_));
+    if (sent.is_blocked) {
+      return;
+    }
+    if (sent.error) {
+      write_result_ = sent.error;
+      return;
+    }
+    skip_sent(sent.size);
+  }
+}
+
+// Also skips empty pieces, and ends the write after the last piece.
+void SocketStream::skip_sent(size_t size) {
+  written_ += size;
+  while (piece_ < pieces_.size() && size >= pieces_[piece_].size()) {
+    size -= pieces_[piece_++].size();
+  }
+  if (piece_ == pieces_.size()) {
+    write_result_ = IoError();
+  } else {
+    pieces_[piece_] += size;
+  }
+}
+
+void SocketStream::finish_writing() {
+  if (socket_ != nullptr) {
+    socket_->finish_writing();
+  }
+}
+
+// ---- moving and closing -------------------------------------------------------------------------
+
+void SocketStream::detach(UniqueFunction<Done(Done)> wrap) {
+  ASSERT(socket_ != nullptr);
+  stop_polling();
+  poller_.reset();
+  for (Done* const pending : {&reading_, &writing_}) {
+    if (*pending) {
+      *pending = wrap(std::move(*pending));
+    }
+  }
+}
+
+void SocketStream::attach(std::shared_ptr<Poller> poller) {
+  poller_ = std::move(poller);
+  token_ = poller_->add(descriptor(), *this);
+  if (token_ == Poller::kNone) {
+    abort_operations();
+  } else if (can_read() || can_write()) {
+    schedule_call();
+  }
+}
+
+void SocketStream::close() {
+  stop_polling();
+  socket_.reset();
+  abort_operations();
+}
+
+// Cancels all calls that the poller or the ticket has scheduled.
+void SocketStream::stop_polling() {
+  if (token_ != Poller::kNone) {
+    poller_->remove(std::exchange(token_, Poller::kNone), descriptor());
+  }
+  awaits_call_ = awaits_slow_call_ = false;
+  metering_.reset();
+}
+
+void SocketStream::abort_operations() {
+  for (Done* const pending : {&writing_, &reading_}) {
+    if (*pending) {
+      poller_->later(std::move(*pending), asio::error::operation_aborted, 0);
+    }
+  }
+}
+
+}  // namespace quorate::listener
