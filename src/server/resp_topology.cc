@@ -47,7 +47,8 @@ std::string slowest_as_json(resp::SlowLog& log) {
     json.begin_object().field("id", entry->id).field("at_ms", entry->at.millis());
     json.field("duration_us", entry->time.micros()).field("keyspace_id", entry->keyspace.value());
     json.field("client", std::string_view(entry->peer)).key("words").begin_array();
-    for (const std::string& word : entry->words) {
+    for (Reader reader(entry->words); reader.left() > 0;) {
+      const std::string word(reader.bytes());
       json.text(is_utf8(word) ? word : percent_encode(word));
     }
     json.end_array().end_object();
