@@ -94,6 +94,16 @@ def in_the_clear(node):
             client.get("a")
 
 
+def check_session_resumption(node, context):
+    session = None
+    for is_resumed in (False, True):
+        with context.wrap_socket(socket.create_connection(("127.0.0.1", node.resp), 60),
+                                 server_hostname="localhost", session=session) as link:
+            link.sendall(b"PING\r\n")
+            assert (link.recv(100), link.session_reused) == (b"+PONG\r\n", is_resumed)
+            session = link.session
+
+
 def resp_asks(node, authority, certificate=None, tries=3):
     """Returns the response of the Redis port to a client with this certificate."""
     shown = {} if certificate is None else {"ssl_certfile": certificate / "client-ops.pem",
@@ -186,6 +196,7 @@ def test_tls_admits_only_clients_with_a_trusted_certificate(directory, certifica
                           "--tls-authority", str(ours / "ca.pem"))
         assert refused.returncode == 1 and "certificate" in refused.stderr, refused
         assert resp_asks(first, ours, ours) == b"1"
+        check_session_resumption(first, known)
         for certificate in (None, other):
             with pytest.raises(redis.ConnectionError):
                 resp_asks(first, ours, certificate, tries=1)
