@@ -7,6 +7,7 @@
 #include <boost/asio/ssl/context.hpp>
 
 #include <array>
+#include <chrono>
 #include <optional>
 #include <string>
 #include <thread>
@@ -88,9 +89,7 @@ class Streams : public ::testing::TestWithParam<StreamMode> {
   }
   void run_until(UniqueFunction<bool()> is_done) {
     while (!is_done()) {
-      if (loop_.poll_one() == 0) {
-        std::this_thread::yield();
-      }
+      loop_.run_one_for(std::chrono::milliseconds(1));  // the client's socket has no handler
     }
   }
   Stream::Done store_in(Outcome& outcome) {
