@@ -148,6 +148,7 @@ class BatchingTest : public ::testing::TestWithParam<uint64_t> {
     std::string image;
     while (source->next(4'096, image)) {
     }
+    source.reset();  // a parameter may live until the end of the caller's statement
     return image;
   }
 
