@@ -18,6 +18,7 @@ class Gateway:
         self.results = {}
         self.refuses = None  # statements that contain this text fail
         self.loses = None  # the next statement with this text runs, but its response is dropped
+        self.has_rival = False  # an earlier submission of the same job arrives just before each one
         self.is_away = False
         self.finishes_before_stop = False  # a job reads its last row just as it is told to stop
         self.session = 1
@@ -70,6 +71,10 @@ class Gateway:
             return None
         self.statements.append(statement)
         if statement.startswith(("INSERT", "EXECUTE")):
+            if self.has_rival:  # Flink refuses a second job with the same id
+                self.jobs.append((self.settings["$internal.pipeline.job-id"],
+                                  self.settings["pipeline.name"], "RUNNING"))
+                return None
             job = f"{len(self.jobs) + 1:032x}"
             self.jobs.append((job, self.settings["pipeline.name"], "RUNNING"))
             return {"resultType": "PAYLOAD", "jobID": job, "results": {"columns": [], "data": []}}

@@ -304,6 +304,17 @@ def test_a_rescale_does_not_repeat_a_job_that_has_finished_in_flink(tmp_path, di
         assert (status(cluster, "pages")["state"], len(flink.jobs)) == ("finished", 1)
 
 
+def test_a_worker_adopts_a_run_that_flink_was_still_planning(tmp_path, directory):
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        flink.has_rival = True
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        wait_until(lambda: status(cluster, "pages").get("url"))
+        (job, _, _), = set(flink.jobs)
+        assert len(job) == 32 and job in status(cluster, "pages")["url"]
+
+
 def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:

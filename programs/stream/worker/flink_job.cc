@@ -5,11 +5,13 @@
 #include <atomic>
 #include <chrono>
 #include <csignal>
+#include <iomanip>
 #include <optional>
 #include <sstream>
 #include <thread>
 #include <tuple>
 
+#include "base/hash.h"
 #include "programs/stream/worker/flink_client.h"
 #include "programs/stream/worker/flink_translate.h"
 #include "programs/stream/worker/table_version_guard.h"
@@ -68,6 +70,14 @@ bool is_transient(const Status& status) {
   return !status.ok() && row_of(status.code()).retry != RetrySafety::kNo;
 }
 
+// Returns a job id for Flink, which has 32 hexadecimal digits.
+std::string flink_job_id(std::string_view name) {
+  std::ostringstream id;
+  id << std::hex << std::setfill('0') << std::setw(16) << hash64(name, 0) << std::setw(16)
+     << hash64(name, 1);
+  return id.str();
+}
+
 class FlinkAttempt {
  public:
   FlinkAttempt(Client& client, const Assignment& assignment, flink::RunnerOptions runner)
@@ -92,6 +102,8 @@ class FlinkAttempt {
   // Starts a run and records it. If `id` is not empty, Flink has started that run already.
   [[nodiscard]] Status start_run(const FlinkRunKey& key, std::string id = {});
   [[nodiscard]] Result<std::string> submit(const FlinkRunKey& key, const flink::TranslatedJob& job);
+  [[nodiscard]] Result<std::string> submit_once(const std::vector<std::string>& statements,
+                                                flink::FlinkClient::Settings settings);
   [[nodiscard]] Status stop_run();
   [[nodiscard]] Status follow_run();
   [[nodiscard]] Status poll();
@@ -270,7 +282,26 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
     settings["execution.state-recovery.path"] = run_.path;
   }
   RETURN_IF_ERROR(check_assignment(client_, assignment_));
-  return flink_->submit(job.statements, settings);
+  return submit_once(job.statements, std::move(settings));
+}
+
+// The gateway may still be planning this run for a worker that has died. Both submissions get the
+// same id, so Flink refuses the later one, even if the run has finished by then.
+Result<std::string> FlinkAttempt::submit_once(const std::vector<std::string>& statements,
+                                              flink::FlinkClient::Settings settings) {
+  const std::string id = flink_job_id(settings.at("pipeline.name"));
+  settings["$internal.pipeline.job-id"] = id;
+  auto submitted = flink_->submit(statements, settings);
+  if (submitted.ok()) {
+    return submitted;
+  }
+  const auto jobs = flink_->jobs();
+  RETURN_IF_ERROR(jobs);
+  const auto job = std::ranges::find(*jobs, id, &FlinkJobStatus::id);
+  if (job == jobs->end() || job->state == "FAILED") {  // Flink also lists a job that cannot start
+    return submitted;
+  }
+  return id;
 }
 
 // Returns when the run has ended, and its last state is recorded.
