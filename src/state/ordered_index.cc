@@ -33,14 +33,23 @@ size_t common_prefix(std::string_view a, std::string_view b) {
   return at;
 }
 
-// Counts the sorted numbers that are less than `limit`. A branch on the comparison would be
-// mispredicted half of the time, so this binary search multiplies by the result instead.
+// Counts the sorted numbers that are less than `limit`. Each step of a binary search would wait for
+// the previous one. This search has two rounds of independent comparisons, and no branch to
+// mispredict. A position beyond the end reads the last number. REQUIRES: count < 64.
 size_t count_below(const uint32_t* numbers, size_t count, uint64_t limit) {
-  size_t low = 0;
-  for (; count > 1; count -= count / 2) {
-    low += count / 2 * size_t{numbers[low + count / 2 - 1] < limit};
+  constexpr size_t kWays = 8;
+  if (count == 0) {
+    return 0;
   }
-  return low + size_t{count == 1 && numbers[low] < limit};
+  const auto probe = [=](size_t first, size_t stride) {
+    size_t below = 0;
+#pragma GCC unroll 8
+    for (size_t way = 1; way < kWays; ++way) {
+      below += size_t{numbers[std::min(first + way * stride, count) - 1] < limit};
+    }
+    return first + below * stride;
+  };
+  return std::min(probe(probe(0, kWays), 1), count);
 }
 
 }  // namespace
@@ -111,6 +120,7 @@ OrderedIndex::LowerBound OrderedIndex::lower_bound(const Node& node, std::string
   }
   const uint32_t head = head_of(key, node.prefix);
   // `heads` caches four bytes of each key, so these searches read no full keys.
+  static_assert(kSlots <= 64, "count_below() searches at most 63 keys");
   size_t low = count_below(node.heads, node.count, head);
   if (low == node.count || node.heads[low] != head) {
     return {low, false};
@@ -447,15 +457,21 @@ void OrderedIndex::merge_inners(Inner& left, Inner& right, Ref separator) {
 bool OrderedIndex::replace(Ref from, Ref to) {
   const std::string_view key = entries_.key(to);
   ASSERT(root_ != nullptr);
-  for (Node* node = root_;;) {
+  Node* node = root_;
+  while (!node->is_leaf) {
     const auto [at, is_equal] = lower_bound(*node, key);
     if (at < node->count && node->refs[at] == from) {
       node->refs[at] = to;
-      return node->is_leaf;
+      return false;
     }
-    ASSERT(!node->is_leaf, "the entry to replace is not in the index");
     node = inner(node)->children[is_equal ? at + 1 : at];
+    fetch_whole(*node);
   }
+  // Searching for the reference reads no keys, each of which could miss the CPU cache.
+  Ref* const found = std::find(node->refs, node->refs + node->count, from);
+  ASSERT(found != node->refs + node->count, "the entry to replace is not in the index");
+  *found = to;
+  return true;
 }
 
 void OrderedIndex::clear() {
