@@ -229,9 +229,6 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
     return replay(command, context);
   }
   const bool is_speculative = log_.is_speculating() && command.is_speculative;
-  if (is_speculative) {
-    digest_ = keys_.digest();
-  }
   RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
   RedisStore store(*this, command.keyspace, context.at, &command);
   redis::BatchContext session{.view = store,
@@ -250,6 +247,7 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   }
   SpeculationYielder yielder(context.yielder, effects_);
   if (is_speculative) {
+    digest_ = keys_.digest();
     if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
       interpreter_ = make_interpreter_();
     }
