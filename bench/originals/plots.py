@@ -47,9 +47,9 @@ def draw_curves(axes, figures, name, numbers, x_label):
 
 def draw_hit_rates(axes, figures):
     table = TABLES["b-hits"]
-    for row in table.rows:
+    for row, style in zip(table.rows, ("o-", "x:", "x:", "+:")):  # three of the curves coincide
         skews, ours, _ = zip(*table.cells(row, figures))
-        axes.plot([skew / 100 for skew in skews], ours, "o-", label=row.label)
+        axes.plot([skew / 100 for skew in skews], ours, style, markersize=9, label=row.label)
     axes.axhline(85, color="black", linestyle="--", label="published, for an unknown distribution")
     finish(axes, "skew of the keys (Zipf exponent; 0 is uniform)", table.title)
 

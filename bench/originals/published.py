@@ -57,7 +57,7 @@ def rate_of_core(micros):
 
 
 ONE = {"": "Quorate (published)"}
-SYNC = "waits for the one disk that all nodes share"
+SYNC = "waits for a sync of the disk"
 CORES = "all nodes and the load share the cores"
 MODES = (("unsynced", CORES), ("synced", SYNC))
 
@@ -92,8 +92,8 @@ A = {
         Row("10,000 sessions: operations a second", "{}_3_sessions_rate", (200_000, 200_000),
             HIGHER, CORES),
         Row("the same per processor second", "{}_3_sessions_per_cpu"),
-        Row("p99.9 at 20,000 a second, a tenth of A's rate, µs", "{}_3_sessions_p999", (5000, 5000),
-            None),
+        Row("p99.9 at 20,000 a second, a tenth of A's rate, µs", "{}_3_sessions_p999",
+            (5000, 5000)),
         Row("speed-up by batches of 100",
             (operator.truediv, "{}_3_batch100_rate", "{}_3_batch1_rate"), (20, 20), None)]),
     "a-failures": Table("three nodes", ONE, [
@@ -119,8 +119,8 @@ B = {
         Row("acquire a lock, mean", "nodes{}_paced_locks_mean", (3.2, 8.3), cause=CORES),
         *(Row(f"acquire a lock, {part}", f"nodes{{}}_paced_locks_{part}", (None, published),
               cause=CORES) for part, published in (("p50", 7.2), ("p90", 12.5), ("p99", 15.8))),
-        Row("enqueue, mean", "nodes{}_paced_queue_mean", (1.5, 2.1), cause=SYNC),
-        Row("dequeue, mean", "nodes{}_paced_queue_dequeue", (None, 3.4), cause=SYNC),
+        Row("enqueue, mean", "nodes{}_paced_queue_mean", (1.5, 2.1), cause=CORES),
+        Row("dequeue, mean", "nodes{}_paced_queue_dequeue", (None, 3.4), cause=CORES),
         Row("cache read, mean, against B's hits", "nodes{}_paced_cache_read", (None, 0.8),
             cause="ours includes misses, and waits for writes in progress"),
         Row("the same, against the mean of B's hits and misses, which we derived",
@@ -164,7 +164,7 @@ B = {
         Row("restart until caught up, s", "nodes3_failure_back", (2.5,)),
         Row("afterwards: messages a second", "nodes3_failure_after_saturated_rate", (6450,), HIGHER,
             CORES),
-        Row("afterwards: enqueue, ms", "nodes3_failure_after_paced_mean", (2.3,), cause=SYNC),
+        Row("afterwards: enqueue, ms", "nodes3_failure_after_paced_mean", (2.3,), cause=CORES),
         Row("afterwards: at this rate a second", "nodes3_failure_after_paced_rate", (6450,), None),
         Row("a silent leader is replaced (D's load), s", "failover_3_paused_gap", (3.5,))]),
 }
@@ -209,7 +209,8 @@ D = {
         Row(what, f"operations_{{}}_{name}_paced", published, cause=CORES)
         for name, what, published, _ in D_OPERATIONS]),
     "d-rate": Table("operations a second", nodes(1, 3, 5, 7), [
-        *(Row(what, f"operations_{{}}_{name}_rate", published, HIGHER, CORES)
+        *(Row(what, f"operations_{{}}_{name}_rate", published, HIGHER,
+              f"{CORES}, but see the derived rate")
           for name, what, _, published in D_OPERATIONS),
         Row("query: processor time of the busiest node, µs", "operations_{}_lookup_busiest"),
         Row("query, with a core for each node", (rate_of_core, "operations_{}_lookup_busiest"),
