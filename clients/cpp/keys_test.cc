@@ -67,6 +67,12 @@ TEST_F(RemoteKeysTest, a_stale_read_reports_its_maximum_staleness) {
   // Reads rotate over the nodes, so three reads reach all of them.
   for (int node = 0; node < 3; ++node) {
     EXPECT_EQ(client_->get("{t}k", follower).wait()->value(), "v") << "as new as the leader's";
+  }
+  // A bounded read may miss a recent write, so wait until every replica has applied it.
+  for (const auto& database : databases_) {
+    ASSERT_TRUE(database->get("{t}k", follower).ok());
+  }
+  for (int node = 0; node < 3; ++node) {
     const Result<Entry> entry = client_->entry("{t}k", recent).wait();
     ASSERT_TRUE(entry.ok()) << entry.status().to_string();
     EXPECT_EQ(entry->value, "v");
