@@ -571,7 +571,11 @@ def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):
         cluster.wait(look, 120)
         assert any("still replaying its log (entries left: " in (why or "") for why in reasons)
         assert ' loading step="reading the log" percent=0' in node.log_text()[length:]
-        cluster.wait(lambda: "no snapshot" if "snapshots_taken_total 0" in metrics_of(node) else "")
+
+        def take_snapshot():
+            opened = node.client().post("/cluster/backup/open?backup=1&group=1")
+            return "" if opened.json().get("ready") else "no snapshot"
+        cluster.wait(take_snapshot)
         restart([node])
         wait_for_line(cluster, node, ' loading step="loading snapshots" ')
         keep(cluster)
