@@ -345,14 +345,16 @@ def test_publish_is_about_as_fast_with_wildcard_patterns_as_with_literal_ones(si
 
 @pytest.mark.soak
 def test_a_snapshot_in_progress_does_not_slow_down_a_large_write(single):
-    """The SADD starts the snapshot. The keys of database 1 are stored after all sets."""
+    """Opening a backup starts the snapshot. The keys of database 1 are stored after all sets."""
     preparation = [[b"select", b"1"], [b"set", b"key", b"v"], [b"select", b"0"],
                    [b"sadd", b"set", *(b"m%d" % number for number in range(900_000))]]
     request = Attack(b"zdiffstore new 1 set".split(), "multi").request()
     node = single.start().running()[0]
     probe = Connection(node.resp)
     with probe.socket:
-        seconds = measure(node, probe, request, preparation)[0]
+        measure(node, probe, encoded([[b"ping"]]), preparation)
+        assert not node.client().post("/cluster/backup/open?backup=1&group=1").json()["ready"]
+        seconds = measure(node, probe, request)[0]
         seconds_without = measure(node, probe, request)[0]
     print(f"\n{seconds:.2f} s during a snapshot, {seconds_without:.2f} s afterwards")
     assert IS_SANITIZED or seconds < min(SECONDS_MAX, 1.6 * seconds_without)
