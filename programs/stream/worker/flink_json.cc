@@ -159,7 +159,8 @@ std::string json_to_varchar(const std::string& json) {
              "Flink cannot read this JSON value as VARCHAR, because it has a number or escape "
              "sequence that the built-in engine might format differently",
              json, "STRING") +
-         " ELSE " + without_needless_escapes(compact) + " END";
+         " WHEN REGEXP(" + json + R"(, '^[\[{]') THEN )" + without_needless_escapes(compact) +
+         " ELSE " + json + " END";
 }
 
 std::string UsedMessageFields::add(const JsonPath& path, const std::string& type) {
