@@ -12,6 +12,7 @@ from cost import ROWS, VALUE, Cluster, Requests, connect
 
 COMMANDS = "set,get,incr,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,zpopmin"
 ROUNDS = 3
+KEYS = 5_000  # few enough that most commands find their key, as in production
 # This script resembles those of job frameworks: it reads and writes several types, and parses JSON.
 SCRIPT = """
 local id = redis.call('incr', KEYS[1])
@@ -42,7 +43,7 @@ def train(cluster):
     for node in [cluster.leader(), *cluster.followers()[:1]]:
         for depth in (["-n", "5000"], ["-n", "10000", "-P", "16"]):
             for load in LOADS:
-                subprocess.run(["redis-benchmark", "-p", str(node.resp), "-r", "100000", "-d",
+                subprocess.run(["redis-benchmark", "-p", str(node.resp), "-r", str(KEYS), "-d",
                                 "100", "-q", *depth, *load], check=True, stdout=subprocess.DEVNULL)
         drain_queue(connect(node.resp))
     requests = Requests(cluster.nodes[1])
