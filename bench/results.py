@@ -85,11 +85,13 @@ def measure_etcd(options, size):
              "runs": [report["rows"][0]["figures"] for report in reports]}]
 
 
-def measure_memory(_, size):
+def measure_memory(options, size):
     use_peer("redis")
     # The exit code 1 means that a row has missed its target. It is published all the same.
-    figures = json_of(sys.executable, ROOT / "bench/kv/memory.py", *size, codes=(0, 1))
-    return [{"what": row, **figures[row]} for row in MEMORY_ROWS]
+    runs = [json_of(sys.executable, ROOT / "bench/kv/memory.py", *size, "--only", *MEMORY_ROWS,
+                    codes=(0, 1)) for _ in range(options.runs)]
+    return [{"what": row, **{name: round(statistics.median(run[row][name] for run in runs))
+                             for name in ("bytes", "peer_bytes")}} for row in MEMORY_ROWS]
 
 
 def measure_streams(options, size):
@@ -134,9 +136,8 @@ def rounded(value):
     return f"{round(value, digits):,.{max(digits, 0)}f}"
 
 
-def span(values):
-    low, high = rounded(min(values)), rounded(max(values))
-    return low if low == high else f"{low} to {high}"
+def median(values):
+    return rounded(statistics.median(values))
 
 
 def ratios(row):
@@ -151,14 +152,14 @@ def table_of(results):
     lines = ["", "| | compared with | times its rate | Quorate, a second | "
              "processor time of a request, µs: Quorate; the other |", "|---|---|---|---|---|"]
     for row in speed_rows(results):
-        rate, ours, theirs = (span([run[name] for run in row["runs"]])
+        rate, ours, theirs = (median(run[name] for run in row["runs"])
                               for name in ("per_second", "cpu_us", "peer_cpu_us"))
-        lines.append(f"| {row['what']} | {row['peer']} | **{span(ratios(row))}** | {rate} | "
+        lines.append(f"| {row['what']} | {row['peer']} | **{median(ratios(row))}** | {rate} | "
                      f"{ours}; {theirs} |")
     machines = " and ".join(sorted({part["machine"] for part in results.values()}))
     builds = " and the ".join(sorted({part["build"] for part in results.values()}))
     lines += ["", f"![The same ratios as a plot]({PLOT.relative_to(ROOT)})", "",
-              f"These are the ranges of [{len(speed_rows(results)[0]['runs'])} runs]"
+              f"These are the medians of [{len(speed_rows(results)[0]['runs'])} runs]"
               f"({RESULTS.relative_to(ROOT)}), with all servers and the load on {machines}. "
               f"They measure the {builds} [build](docs/operations/performance.md#two-builds).", ""]
     if "memory" in results:

@@ -219,13 +219,18 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--quick", action="store_true",
                         help="use a tenth of the data; buffers then distort the ratios")
-    parser.add_argument("--only", default="", metavar="TEXT", help="run only rows containing TEXT")
+    parser.add_argument("--only", nargs="+", default=[""], metavar="TEXT",
+                        help="run only the rows that contain one of these texts")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="save results to FILE")
     parser.add_argument("--gigabytes", type=float, metavar="N",
                         help="instead, fill one node with N GB; time a snapshot and a restart")
     options = parser.parse_args()
     if options.gigabytes:
         return fill_one_node(options.gigabytes)
+
+    def is_chosen(name):
+        return any(text in name for text in options.only)
+
     divisor = 10 if options.quick else 1
     with both_servers() as (_, peer):
         print(f"{'resident bytes':34}{'Quorate':>9}"
@@ -233,16 +238,16 @@ def main():
               f"{'ratio':>7}{'limit':>7}")
     misses, figures = 0, {}
     for name, (make, count, each, limit) in ROWS.items():
-        if options.only in name:
+        if is_chosen(name):
             ours, theirs = compare(make, count // divisor, each)
             misses += ours / theirs > limit
             figures[name] = {"bytes": round(ours), "peer_bytes": round(theirs)}
             print(f"{name:34}{ours:9.0f}{theirs:14.0f}{ours / theirs:7.2f}{limit:7}", flush=True)
-    if options.only in (name := "live byte, after deletions"):
+    if is_chosen(name := "live byte, after deletions"):
         ours, theirs = fragment(500_000 // divisor)
         misses += ours > 3
         print(f"{name:34}{ours:9.1f}{theirs:14.1f}{'':7}{3:7}")
-    if options.only in (name := "seconds of a restart, 1M keys"):
+    if is_chosen(name := "seconds of a restart, 1M keys"):
         ours, theirs = restart(10**6 // divisor)
         misses += ours / theirs > 1.3
         print(f"{name:34}{ours:9.2f}{theirs:14.2f}{ours / theirs:7.2f}{1.3:7}")

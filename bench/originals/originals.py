@@ -11,6 +11,7 @@ import datetime
 import json
 import os
 import pathlib
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -68,17 +69,24 @@ def idle_or_own_seconds():
     return sum(map(int, idle_and_iowait)) / os.sysconf("SC_CLK_TCK") + sum(os.times()[:4])
 
 
+def medians_of(runs):
+    """Returns the median of each figure. Every run must have measured the same figures."""
+    names = set().union(*runs)
+    return {name: float(f"{statistics.median(run[name] for run in runs):.4g}") for name in names}
+
+
 def measure_step(name, options):
-    with tempfile.TemporaryDirectory(dir=options.dir) as directory:
-        begin, before = time.monotonic(), idle_or_own_seconds()
-        figures = STEPS[name](pathlib.Path(directory), options.quick)
-        seconds = time.monotonic() - begin
-        share = (idle_or_own_seconds() - before) / seconds / os.cpu_count()
+    begin, before, runs = time.monotonic(), idle_or_own_seconds(), []
+    for _ in range(options.runs):
+        with tempfile.TemporaryDirectory(dir=options.dir) as directory:
+            runs.append(STEPS[name](pathlib.Path(directory), options.quick))
+    seconds = time.monotonic() - begin
+    share = (idle_or_own_seconds() - before) / seconds / os.cpu_count()
     others = max(0, round(100 * (1 - share)))
     if others > page.BUSY_PERCENT:
         print(f"WARNING: other programs used {others} % of the processors during {name}")
     return {**describe_run(options.quick), "seconds": round(seconds), "other_load_percent": others,
-            "figures": {key: float(f"{value:.4g}") for key, value in figures.items()}}
+            "runs": options.runs, "figures": medians_of(runs)}
 
 
 def measure(results, names, options):
@@ -90,9 +98,9 @@ def measure(results, names, options):
     if options.resume:
         if not pending.exists():
             sys.exit("bench originals: there is no interrupted run to resume")
-        names, options.quick = json.loads(pending.read_text())
+        names, options.quick, options.runs = json.loads(pending.read_text())
     begin, left = time.monotonic(), list(names)
-    pending.write_text(json.dumps([left, options.quick]))
+    pending.write_text(json.dumps([left, options.quick, options.runs]))
     for done, name in enumerate(names):
         elapsed = datetime.timedelta(seconds=round(time.monotonic() - begin))
         print(f"\n==== step {done + 1} of {len(names)}: {name} ({elapsed} so far)", flush=True)
@@ -103,13 +111,15 @@ def measure(results, names, options):
             continue
         page.RESULTS.write_text(json.dumps(results, indent=1, sort_keys=True) + "\n")
         left.remove(name)
-        pending.write_text(json.dumps([left, options.quick]))
+        pending.write_text(json.dumps([left, options.quick, options.runs]))
     return left
 
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench originals", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="use short loads")
+    parser.add_argument("--runs", type=int, default=3, choices=range(1, 100), metavar="N",
+                        help="publish the median of N runs (default: 3)")
     parser.add_argument("--only", nargs="+", choices=[*"ABCDE", *STEPS], default=[*"ABCDE"],
                         metavar="NAME", help="these systems or steps: %(choices)s")
     parser.add_argument("--resume", action="store_true", help="continue an interrupted run")

@@ -70,15 +70,15 @@ def runs_of(results):
     for system in HEADLINES:
         steps = [step for name, step in results.items() if name[0] == system]
         if not steps:
-            lines.append([system, "not measured", *[""] * 4])
+            lines.append([system, "not measured", *[""] * 5])
             continue
         others = max(step["other_load_percent"] for step in steps)
         lines.append([system,
-                      *(", ".join(sorted({step[fact] for step in steps}))
-                        for fact in ("machine", "size", "date")),
+                      *(", ".join(sorted({str(step[fact]) for step in steps}))
+                        for fact in ("machine", "size", "runs", "date")),
                       f"{sum(step['seconds'] for step in steps)} s",
                       f"{others} %" + ": **busy**" * (others > BUSY_PERCENT)])
-    return markdown(["system", "machine", "mode", "date", "took",
+    return markdown(["system", "machine", "mode", "runs", "date", "took",
                      "other load, in the worst step"], lines)
 
 
