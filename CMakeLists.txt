@@ -7,6 +7,8 @@ include(compiler)
 include(libraries)
 include(layers)
 include(folders)
+# All replicas must round alike, so a multiplication and an addition must not be fused.
+target_compile_options(redis_number PRIVATE -ffp-contract=off)
 
 foreach(check IN ITEMS tidy tidy_test.py dev_test.py)
   get_filename_component(name ${check} NAME_WE)

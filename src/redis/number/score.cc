@@ -3,6 +3,7 @@
 
 #include <bit>
 #include <cerrno>
+#include <cfloat>
 #include <charconv>
 #include <clocale>
 #include <cmath>
@@ -13,6 +14,13 @@ namespace {
 
 constexpr uint64_t kSignBit = uint64_t{1} << 63;
 
+// Before version 2.41, glibc misrounds some subnormal results whose input has exactly 54 bits. Such
+// an input is either hexadecimal, or has hundreds of decimal digits.
+bool may_be_misrounded(std::string_view number) {
+  constexpr size_t kSafeDigitsMax = 500;
+  return number.size() > kSafeDigitsMax || number.find_first_of("xX") != std::string_view::npos;
+}
+
 }  // namespace
 
 std::optional<Score> Score::parse(std::string_view text, Syntax syntax) {
@@ -22,7 +30,12 @@ std::optional<Score> Score::parse(std::string_view text, Syntax syntax) {
   char* end = nullptr;
   errno = 0;
   const double value = strtod_l(copy.c_str(), &end, kPlain);
-  const bool is_in_range = errno != ERANGE;
+  const bool is_tiny = std::abs(value) <= DBL_MIN && (value != 0 || errno == ERANGE);
+  if (is_tiny && may_be_misrounded(text)) {
+    return std::nullopt;
+  }
+  // Architectures disagree on whether a number that rounds up to DBL_MIN has underflowed.
+  const bool is_in_range = errno != ERANGE || std::isnormal(value);
   bool is_right = *end == '\0' && !std::isnan(value);
   if (syntax == kValue) {
     is_right = is_right && copy[0] > ' ' && end == copy.c_str() + copy.size() &&

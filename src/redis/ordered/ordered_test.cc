@@ -60,6 +60,14 @@ TEST(Ordered, bulk_changes_keep_the_size_of_a_collection_exact_and_can_be_undone
   EXPECT_EQ(rig("memory usage b"), rig("memory usage a"));
 }
 
+TEST(Ordered, a_score_parses_alike_with_every_c_library) {
+  Harness rig;
+  EXPECT_EQ(rig("zadd z 0x30000002222225p-1077 m"), "-ERR value is not a valid float");
+  EXPECT_EQ(rig("zadd z 5e-324 a 0x0 b 0x1p-1021 c"), ":3");
+  ASSERT_EQ(rig("rpush l 2.2250738585072012e-308 2.2250738585072013e-308"), ":2");
+  EXPECT_EQ(rig("sort l store d"), ":2");
+}
+
 TEST(Ordered, commands_declare_their_keys_and_rights) {
   EXPECT_EQ(keys_of({"blmove", "a", "b", "left", "left", "0"}), "a:rw b:w");
   EXPECT_EQ(keys_of({"blpop", "a", "b", "0"}), "a:rw b:rw");

@@ -5,6 +5,7 @@
 #include <bit>
 #include <deque>
 #include <map>
+#include <utility>
 
 #include "redis/families.h"
 #include "redis/plain/parts.h"
@@ -81,7 +82,7 @@ class SetMerger {
   SetMerger(Call& call, Arguments keys) : call_(call) {
     open_sets(call, keys, sets_);
     for (Set& each : sets_) {
-      push(inputs_.emplace_back(MergeInput{&each, each.members.first()}));
+      push(inputs_.emplace_back(MergeInput{inputs_.size(), &each, each.members.first()}));
     }
   }
 
@@ -109,11 +110,13 @@ class SetMerger {
 
  private:
   struct MergeInput {
+    size_t index;
     Set* set;
     CollectionRows::Cursor at;
   };
+  // Ties are broken, so that the charged steps do not depend on the library's heap algorithm.
   static bool is_later(const MergeInput* a, const MergeInput* b) {
-    return a->at.name() > b->at.name();
+    return std::pair(a->at.name(), a->index) > std::pair(b->at.name(), b->index);
   }
   void push(MergeInput& source) {
     if (source.at.valid()) {
