@@ -190,6 +190,7 @@ class FormatLevel {
 // change, because old and new replicas must execute them identically. A new command or option
 // belongs to the next level.
 inline constexpr FormatLevel kLevel1{1};
+inline constexpr FormatLevel kLevel2{2};
 
 // The Redis version that we report. Client libraries use it to decide which commands they can send.
 // Scripts can read it, so changing it needs a new format level.
