@@ -115,6 +115,7 @@ STRINGS = [
     *each("SET GETSET MSET", "{key} {text}", whole),
     *each("SETNX MSETNX", "{target} {text}", storing),
     *each("SETEX PSETEX", "{key} 9000000 {text}", whole, after="PERSIST {key}"),
+    whole("MSETEX 1 {key} {text} EX 9000000", "PERSIST {key}"),
     whole("GETEX {key} EX 9000", "PERSIST {key}"),
     whole("GETDEL {key}", RESET),
     whole("DELIFEQ {key} {text}", RESET),
@@ -321,6 +322,7 @@ KINDS = [
 ]
 # The first three only modify another command. The others are errors with the default settings.
 UNMEASURED = {"FENCE", "ONCE", "READ", "OBJECT FREQ", "OBJECT IDLETIME"}
+UNMEASURED |= {"DELEX", "DIGEST"}  # Valkey does not have them
 
 
 def data_commands(client):

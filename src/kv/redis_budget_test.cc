@@ -116,6 +116,8 @@ TEST_F(RedisBudgetTest, a_command_that_exceeds_its_step_budget_is_undone) {
   expect_refusal("work", "sort s alpha" + times(100, " get #") + " store d");
   expect_refusal("work", "lcs text text len");
   expect_refusal("work", "bitop xor d" + times(1'000, " text"));
+  expect_refusal("work", "bitop diff d" + times(1'000, " text"), {.level = 2});
+  expect_refusal("work", "bitop one d" + times(1'000, " text"), {.level = 2});
   expect_refusal("work", "pfmerge merged" + times(1'000, " sketch"));
   expect_refusal("work", "rpush l" + times(30'000, " x"));
   expect_refusal("work", "keys *" + times(4'000, "?") + times(3, ";keys *" + times(4'000, "?")),
@@ -238,6 +240,17 @@ TEST_F(RedisBudgetTest, optimized_commands_are_charged_a_fixed_number_of_work_st
     yielder.count = 0;  // it is called once in 256 steps
     run(times(256, command + ";"), {.kind = kAtomic});
     EXPECT_EQ(yielder.count, steps) << command;
+  }
+}
+
+TEST_F(RedisBudgetTest, a_digest_is_charged_by_the_size_of_the_stored_value) {
+  start(kSteps);
+  run("set small v;setrange large 1000000 x");
+  const kv::RedisBatch transaction{.kind = kAtomic, .level = 2};
+  EXPECT_TRUE(run(times(100, "digest small;"), transaction).starts_with("$16"));
+  for (const char* const command : {"digest large;", "delex large ifdeq 0123456789abcdef;",
+                                    "set large v ifdeq 0123456789abcdef;"}) {
+    expect_refusal("work", times(100, command), transaction);
   }
 }
 

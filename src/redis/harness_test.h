@@ -36,7 +36,7 @@ class Harness {
                    .access = access,
                    .growth = growth,
                    .pop_id = pop_id,
-                   .level = state::kFormatLevel}),
+                   .level = level}),
                body);
     const uint64_t digest = leader.digest();
     const state::ApplyContext context{.at = now, .index = ++index_, .yielder = yielder};
@@ -92,6 +92,7 @@ class Harness {
   state::MachineAdapter<kv::State> leader{kv::State::Options{.make_interpreter = make_lua}};
   Stamp now = Stamp::from_millis(1'700'000'000'000);
   DbIndex db = 0;
+  uint8_t level = state::kFormatLevel;
   bool is_resp3 = false;
   bool checks_invariants = true;  // the check visits every row
   ClientAccess access;

@@ -332,5 +332,35 @@ TEST(levels, the_error_for_an_inactive_command_or_option_names_the_finalize_comm
   EXPECT_EQ(level_error(row, words, 8), "");
 }
 
+TEST(levels, a_script_cannot_use_commands_of_an_inactive_format_level) {
+  for (const std::string words : {"'delex','k'", "'digest','k'", "'msetex',1,'k','v'",
+                                  "'set','k','v','ifne','v'", "'bitop','one','k','k'"}) {
+    const Words eval = {"eval", "return redis.call(" + words + ")", "0"};
+    Harness rig;
+    rig.level = 1;
+    EXPECT_NE(rig.run(eval).find("quorate cluster upgrade finalize"), std::string::npos) << words;
+    rig.level = 2;
+    EXPECT_FALSE(rig.run(eval).starts_with('-')) << words;
+  }
+}
+
+// A node with the older release does not know these options, and so lets them into the log.
+TEST(levels, a_replica_treats_an_option_of_an_inactive_format_level_as_a_syntax_error) {
+  for (const char* const line : {"set k v ifne w", "set k v ifdeq 1", "set k v ifdne 1",
+                                 "set k v ifeq w xx", "set k v ifeq w ifeq w", "bitop diff k a b",
+                                 "bitop diff1 k a b", "bitop andor k a b", "bitop one k a"}) {
+    Harness rig;
+    rig.level = 1;
+    EXPECT_EQ(rig(line), "-ERR syntax error") << line;
+    rig.level = 2;
+    EXPECT_FALSE(rig(line).starts_with('-')) << line;
+  }
+}
+
+TEST(levels, an_operand_that_spells_a_newer_option_needs_no_newer_format_level) {
+  const std::string_view words[] = {"set", "ifne", "ifne", "ifeq", "ifne"};
+  EXPECT_EQ(level_error(*find_command("set"), words, 1), "");
+}
+
 }  // namespace
 }  // namespace quorate::redis

@@ -45,6 +45,7 @@ std::vector<std::string_view> uses_of(const CommandSpec& row, bool is_first_key)
       {"hsetnx", "RW", "insert"}, {"hdel", "RW", "delete"},  {"exists", "RO", ""},
       {"touch", "RO", ""},        {"type", "RO", ""},        {"strlen", "RO", ""},
       {"hlen", "RO", ""},         {"hstrlen", "RO", ""},     {"hexists", "RO", ""},
+      {"msetex", "OW", "update"}, {"delex", "RW", "delete"},
   };
   for (const KeyUseName& use : kUses) {
     if (use.name == row.name) {

@@ -24,6 +24,10 @@ def each_near(most):
 POOLS = {**WORDS, "fields": fields(1), "pairs": fields(2), "id": ["1-1", "1-2", "2-0", "3-7"]}
 TIME = "EX seconds | PX millis | EXAT second | PXAT milli"
 CONDITION = "[ NX | XX | GT | LT | GT | LT | 'other ]"
+COMPARISON = "( IFEQ | IFNE ) text | ( IFDEQ | IFDNE ) digest"
+COUNTED_PAIRS = "( 1 | 2 key value | 3 key value key value ) key value"
+DIGESTS = {"": "2d06800538d394c2", "v": "f7042be43fb80714", "7": "06eed105b82285fa"}
+DIGEST_OPERANDS = [*DIGESTS.values(), DIGESTS["v"].upper(), "z" * 16]
 ALL_FIELDS = "FIELDS 13 " + " ".join(["member"] * 13)
 
 FAMILIES = {
@@ -45,6 +49,23 @@ FAMILIES = {
         ("! HSCAN key 0 [ MATCH pattern ] NOVALUES COUNT 100000", page(1)),
         "RENAME key key", "COPY key key REPLACE", "! EXPIRE key seconds", "SET key value",
         "DEL key",
+    ]),
+    "conditions": ({**WORDS, "text": [*DIGESTS], "digest": DIGEST_OPERANDS}, [
+        *["SET key text"] * 3, "! EXPIRE key seconds", "SADD key member", "DIGEST key",
+        "! SETRANGE key ( count | far ) letters", "APPEND key run ; DIGEST =key",
+        f"DELEX key [ {COMPARISON} ]", f"DELEX key ( {COMPARISON} )",
+        f"! SET key text ( {COMPARISON} ) [ GET | KEEPTTL | {TIME} ]",
+        f"! SET key text ( {COMPARISON} | NX | XX | GET ) ...",
+        # With GET and a malformed digest, Redis sends two replies.
+        f"SET key text ( {COMPARISON} )", f"! GETEX key ( {COMPARISON} )",
+        f"MSETEX {COUNTED_PAIRS} [ NX | XX | KEEPTTL ]",
+        f"! MSETEX {COUNTED_PAIRS} [ NX | XX ] ( {TIME} )",
+        f"! MSETEX {COUNTED_PAIRS} ( NX | XX | KEEPTTL | GET | PERSIST | IFNE 1 | {TIME} ) ...",
+    ]),
+    "bit_operators": (WORDS, [
+        "SET key ( bits | letters )", "APPEND key ( bits | run )", "! SETRANGE key far letters",
+        *["BITOP ( DIFF | DIFF1 | ANDOR | ONE | 'diff ) key key ..."] * 4, "GET key",
+        "! EXPIRE key seconds", "SADD key member", "DEL key",
     ]),
     "additions": (POOLS, [
         "SET key value", "! SET key value [ XX ] IFEQ value [ GET | KEEPTTL | EX seconds ]",

@@ -167,6 +167,10 @@ def redis_7_4():
     return conda("redis-server=7.4.7") / "bin/redis-server"
 
 
+def redis_8_8():
+    return conda("redis-server=8.8.0") / "bin/redis-server"
+
+
 class OneRedis:
     name = "Redis"
 

@@ -1,13 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Redis and a cluster get the same random commands; their replies, notifications and keys agree."""
-import os
 import pathlib
 import random
 import re
 import runpy
 import shutil
-import subprocess
-import sys
 
 import pytest
 
@@ -16,7 +13,7 @@ from redis_families_7_4 import FAMILIES as CHANGED
 from redis_families_newer import FAMILIES as NEWER
 from redis_random import (ONE_GROUP, Comparison, Connection, encoded, load_families, real_redis,
                           version_at)
-from redis_servers import connect, redis_7_4
+from redis_servers import connect, redis_7_4, redis_8_8
 
 
 @pytest.fixture(scope="module")
@@ -163,13 +160,21 @@ def test_command_metadata_matches_redis_7_4(ports_7_4):
     assert different == {b"wait", b"waitaof"}  # ours never block
 
 
-@pytest.mark.soak
+@pytest.fixture(scope="module")
+def ports_8_8(ports, tmp_path_factory):
+    if not shutil.which("micromamba"):
+        pytest.skip("Redis 8.8 cannot be fetched without micromamba")
+    with real_redis(tmp_path_factory.mktemp("redis"), redis_8_8()) as port:
+        yield ports[0], port
+
+
 @pytest.mark.parametrize("family", NEWER)
-def test_the_commands_after_redis_7_0_agree_with_a_current_redis(ports, family, tmp_path):
-    peers = pathlib.Path(__file__).resolve().parents[2] / "bench/peers.py"
-    path = subprocess.run([sys.executable, peers, "redis"], stdout=subprocess.PIPE, text=True,
-                          check=True).stdout.strip()
-    if path == os.environ["PATH"]:
-        pytest.skip("a current Redis cannot be fetched without micromamba")
-    with real_redis(tmp_path, shutil.which("redis-server", path=path)) as port:
-        Comparison((ports[0], port), random.getrandbits(32), [family]).run(50_000)
+def test_the_commands_after_redis_7_0_agree_with_a_current_redis(ports_8_8, family, rounds):
+    Comparison(ports_8_8, random.getrandbits(32), [family]).run(rounds(50_000, 2_000))
+
+
+def test_the_metadata_of_newer_commands_matches_a_current_redis(ports_7_4, ports_8_8):
+    ours, theirs = map(command_table, ports_8_8)
+    newer = (ours.keys() & theirs.keys()) - command_table(ports_7_4[1]).keys()
+    assert b"msetex" in newer
+    assert {name: ours[name] for name in newer} == {name: theirs[name] for name in newer}

@@ -10,8 +10,8 @@ BANNED_HEADERS = {
     "ostream", "fstream", "filesystem",
 }
 # KeyedHash reads its secret from the kernel. The simulator's runs are repeatable all the same,
-# which shows that nothing depends on the secret.
-ALLOWED_INCLUDES = {("src/base/hash.cc", "unistd.h")}
+# which shows that nothing depends on the secret. The results of XXH3 are fixed by its specification.
+ALLOWED_INCLUDES = {("src/base/hash.cc", "unistd.h"), ("src/redis/plain/strings.cc", "xxhash.h")}
 SYSTEM_INCLUDE = re.compile(r"^[ \t]*#[ \t]*include[ \t]*<([^>]+)>", re.MULTILINE)
 BANNED_CODE = [
     (re.compile(r"\b(?:system|steady|high_resolution|utc|file)_clock\b"), "a clock"),

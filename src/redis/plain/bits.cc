@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands on the bits of strings. Bit 0 is the highest bit of the first byte.
 #include <algorithm>
+#include <array>
 #include <cstring>
 #include <functional>
 #include <vector>
@@ -177,28 +178,49 @@ void combine_bytes(char* target, std::string_view source, auto operation) {
   }
 }
 
-void bitop(Call& call) {
-  const bool is_and = call.is(1, "and");
-  const bool is_or = call.is(1, "or");
-  const bool is_not = call.is(1, "not");
-  Call::require(is_and || is_or || is_not || call.is(1, "xor"), kSyntaxError);
-  Call::require(!is_not || call.size() == 4,
+enum class BitOperator : uint8_t { kAnd, kOr, kXor, kNot, kDiff, kDiff1, kAndOr, kOne };
+
+std::optional<BitOperator> find_bit_operator(std::string_view word) {
+  constexpr std::array<std::string_view, 8> kNames = {"and",  "or",    "xor",   "not",
+                                                      "diff", "diff1", "andor", "one"};
+  const auto name = std::ranges::find_if(kNames, [&](auto each) { return is_word(word, each); });
+  if (name == kNames.end()) {
+    return std::nullopt;
+  }
+  return static_cast<BitOperator>(name - kNames.begin());
+}
+
+uint8_t level_of_bitop(Arguments arguments) {
+  return (find_bit_operator(arguments[1]) >= BitOperator::kDiff ? kLevel2 : kLevel1).number();
+}
+
+constexpr auto kAndNot = [](auto kept, auto cleared) { return kept & ~cleared; };
+
+std::string_view source_bits(Call& call, std::string_view key) {
+  call.count_lookups(1);
+  return call.find_string(key).value;
+}
+
+// Computes AND, OR, XOR or NOT.
+std::string fold_bits(Call& call, BitOperator operation, Arguments keys) {
+  const bool is_and = operation == BitOperator::kAnd;
+  const bool is_not = operation == BitOperator::kNot;
+  Call::require(!is_not || keys.size() == 1,
                 "ERR BITOP NOT must be called with a single source key.");
   std::string result;
   size_t longest = 0;
-  for (size_t at = 3; at < call.size(); ++at) {
-    call.count_lookups(1);
-    const std::string_view value = call.find_string(call[at]).value;
+  for (size_t at = 0; at < keys.size(); ++at) {
+    const std::string_view value = source_bits(call, keys[at]);
     longest = std::max(longest, value.size());
     // AND gives zeros beyond the shortest source, so those bytes need not be computed. NOT is
     // computed as an XOR with 0xff bytes.
-    const bool shrinks = is_and && at > 3;
+    const bool shrinks = is_and && at > 0;
     result.resize(shrinks ? std::min(result.size(), value.size()) : longest,
                   is_and || is_not ? '\xff' : '\0');
     const std::string_view source = value.substr(0, result.size());
     if (is_and) {
       combine_bytes(result.data(), source, std::bit_and());
-    } else if (is_or) {
+    } else if (operation == BitOperator::kOr) {
       combine_bytes(result.data(), source, std::bit_or());
     } else {
       combine_bytes(result.data(), source, std::bit_xor());
@@ -206,6 +228,66 @@ void bitop(Call& call) {
     call.maybe_yield(source.size() / 32);
   }
   result.resize(longest);
+  return result;
+}
+
+// Computes DIFF, DIFF1 or ANDOR, which combine the first source with the OR of the others.
+std::string combine_first_with_others(Call& call, BitOperator operation, Arguments keys) {
+  if (keys.size() < 2) {
+    Call::fail("ERR BITOP " + upper_case(call[1]) +
+               " must be called with at least two source keys.");
+  }
+  std::string first(source_bits(call, keys.front()));
+  call.maybe_yield_for(first.size());
+  std::string others = fold_bits(call, BitOperator::kOr, keys.subspan(1));
+  first.resize(std::max(first.size(), others.size()));
+  others.resize(first.size());
+  call.maybe_yield(first.size() / 32);
+  if (operation == BitOperator::kDiff1) {
+    first.swap(others);
+  }
+  if (operation == BitOperator::kAndOr) {
+    combine_bytes(first.data(), others, std::bit_and());
+  } else {
+    combine_bytes(first.data(), others, kAndNot);
+  }
+  return first;
+}
+
+// Computes ONE: the bits that are set in exactly one source.
+std::string unique_bits(Call& call, Arguments keys) {
+  std::string seen;
+  std::string repeated;
+  std::string overlap;
+  for (const std::string_view key : keys) {
+    const std::string_view source = source_bits(call, key);
+    seen.resize(std::max(seen.size(), source.size()));
+    repeated.resize(seen.size());
+    overlap.assign(seen, 0, source.size());
+    combine_bytes(overlap.data(), source, std::bit_and());
+    combine_bytes(repeated.data(), overlap, std::bit_or());
+    combine_bytes(seen.data(), source, std::bit_or());
+    call.maybe_yield(source.size() / 16);
+  }
+  combine_bytes(seen.data(), repeated, kAndNot);
+  return seen;
+}
+
+std::string bitop_result(Call& call, BitOperator operation, Arguments keys) {
+  switch (operation) {
+    case BitOperator::kDiff:
+    case BitOperator::kDiff1:
+    case BitOperator::kAndOr: return combine_first_with_others(call, operation, keys);
+    case BitOperator::kOne: return unique_bits(call, keys);
+    default: return fold_bits(call, operation, keys);
+  }
+}
+
+void bitop(Call& call) {
+  const std::optional<BitOperator> operation = find_bit_operator(call[1]);
+  Call::require(operation.has_value() && level_of_bitop(call.arguments) <= call.session.level,
+                kSyntaxError);
+  const std::string result = bitop_result(call, *operation, call.arguments.subspan(3));
   if (result.empty()) {
     delete_key(call, call[2]);
   } else {
@@ -364,8 +446,9 @@ constexpr Command kBitCommands[] = {
      "Counts the bits that are set in a string.", bitcount},
     {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", kLevel1,
      "Returns the position of the first set or clear bit in a string.", bitpos},
-    {"bitop", -4, kStore, KeyPositions{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0", kLevel1,
-     "Stores the bitwise AND, OR, XOR or NOT of strings in a key.", bitop},
+    {"bitop", -4, kStore, KeyPositions{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0",
+     kLevel1.with(level_of_bitop), "Stores the result of a bitwise operation on strings in a key.",
+     bitop},
     {"bitfield", -2, kStore, kOneKey.with(nothing_copied), "bitmap", "3.2.0", kLevel1,
      "Reads, sets or increments integer bit fields in a string.", bitfield},
     {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0", kLevel1,

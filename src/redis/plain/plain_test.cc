@@ -25,6 +25,12 @@ std::string rights_of(const std::vector<std::string_view>& words) {
 TEST(plain, each_key_needs_only_the_rights_for_its_use) {
   EXPECT_EQ(rights_of({"set", "k", "get"}), "k:w ");
   EXPECT_EQ(rights_of({"set", "k", "v", "nx", "GET"}), "k:rw ");
+  EXPECT_EQ(rights_of({"set", "k", "v", "ex", "1", "IFDNE", "x"}), "k:rw ");
+  EXPECT_EQ(rights_of({"delex", "k"}), "k:w ");
+  EXPECT_EQ(rights_of({"delex", "k", "ifne", "v"}), "k:rw ");
+  EXPECT_EQ(rights_of({"digest", "k"}), "k:r ");
+  EXPECT_EQ(rights_of({"msetex", "2", "a", "1", "b", "2", "ex", "1"}), "a:w b:w ");
+  EXPECT_EQ(rights_of({"msetex", "9223372036854775807", "a", "1"}), "");
   EXPECT_EQ(rights_of({"rename", "a", "b"}), "a:rw b:w ");
   EXPECT_EQ(rights_of({"copy", "a", "b", "replace"}), "a:r b:w ");
   EXPECT_EQ(rights_of({"bitop", "and", "t", "a", "b"}), "t:w a:r b:r ");
@@ -44,6 +50,13 @@ TEST(plain, sort_follows_patterns_only_for_a_client_that_may_read_every_key) {
             "-ERR GET option of SORT denied due to insufficient ACL permissions.");
   rig.access = {.end_slot = kSlots / 2};
   EXPECT_EQ(rig("sort s by secret*"), "-ERR BY option of SORT denied in Cluster mode.");
+}
+
+// Redis sends two replies here, so it cannot be compared.
+TEST(plain, set_with_get_and_a_malformed_digest_returns_only_the_error) {
+  Harness rig;
+  rig("set k v");
+  EXPECT_EQ(rig("set k w get ifdne 1"), "-ERR must be exactly 16 hexadecimal characters");
 }
 
 TEST(plain, an_expired_key_is_missing_before_it_is_removed) {
@@ -77,6 +90,7 @@ TEST(plain, an_argument_or_result_over_a_limit_is_refused) {
   EXPECT_TRUE(rig("expireat k 253402300800").starts_with("-TOOLARGE"));
   EXPECT_EQ(rig("pexpire k 9223372036854775807"), "-ERR invalid expire time in 'pexpire' command");
   EXPECT_EQ(rig("mset a 1  2"), "-ERR a key must not be empty");
+  EXPECT_EQ(rig("msetex 2 a 1  2 ex 5"), "-ERR a key must not be empty");
   EXPECT_EQ(rig("setrange k 20000 x"), ":20001");
   EXPECT_TRUE(rig("lcs k k").starts_with("-ERR Insufficient memory"));
   EXPECT_TRUE(

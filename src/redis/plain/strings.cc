@@ -1,5 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands on strings.
+#define XXH_INLINE_ALL         // a program that embeds a node then links no further library
+#define XXH_NO_INLINE_HINTS 1  // forced inlining can fail at -Og
+#include <xxhash.h>
+
 #include <algorithm>
 #include <array>
 #include <utility>
@@ -11,32 +15,120 @@
 namespace quorate::redis::plain {
 namespace {
 
+// ---- comparing values ---------------------------------------------------------------------------
+
+constexpr size_t kDigestDigits = 16;
+
+// Returns the 64-bit XXH3 hash of a value, in hexadecimal.
+std::string digest_of(Call& call, std::string_view value) {
+  uint64_t hash = XXH3_64bits(value.data(), value.size());
+  call.maybe_yield(value.size() / 512);
+  std::string digits(kDigestDigits, '0');
+  for (auto digit = digits.rbegin(); hash != 0; ++digit, hash /= 16) {
+    *digit = "0123456789abcdef"[hash % 16];
+  }
+  return digits;
+}
+
+void string_digest(Call& call) {
+  const KeyEntry key = call.peek_string(call[1]);
+  if (!key.found) {
+    return call.reply.null();
+  }
+  call.reply.bulk(digest_of(call, key.value));
+}
+
+// An option of SET and DELEX that compares the stored string with the next argument.
+struct ValueCondition {
+  std::string_view word;
+  FormatLevel level;
+  bool wants_equal = false;
+  bool is_by_digest = false;
+
+  [[nodiscard]] bool holds(Call& call, const KeyEntry& key, std::string_view operand) const {
+    if (!key.found) {
+      return !wants_equal;
+    }
+    if (!is_by_digest) {
+      return (key.value == operand) == wants_equal;
+    }
+    Call::require(operand.size() == kDigestDigits, "ERR must be exactly 16 hexadecimal characters");
+    return is_word(operand, digest_of(call, key.value)) == wants_equal;
+  }
+};
+
+// Returns null if the word names no condition.
+const ValueCondition* find_value_condition(std::string_view word) {
+  static constexpr ValueCondition kConditions[] = {
+      {.word = "ifeq", .level = kLevel1, .wants_equal = true},
+      {.word = "ifne", .level = kLevel2},
+      {.word = "ifdeq", .level = kLevel2, .wants_equal = true, .is_by_digest = true},
+      {.word = "ifdne", .level = kLevel2, .is_by_digest = true}};
+  for (const ValueCondition& condition : kConditions) {
+    if (is_word(word, condition.word)) {
+      return &condition;
+    }
+  }
+  return nullptr;
+}
+
+// Returns the first condition among the options of a SET, or null.
+const ValueCondition* condition_of_set(Arguments arguments) {
+  for (const std::string_view word : arguments.subspan(3)) {
+    if (const ValueCondition* const condition = find_value_condition(word)) {
+      return condition;
+    }
+  }
+  return nullptr;
+}
+
 // ---- setting and getting ------------------------------------------------------------------------
 
-// The options of SET and GETEX.
+enum class SetSyntax : uint8_t { kSet, kMsetex, kGetex };
+
 struct SetOptions {
   bool if_absent = false;
   bool if_present = false;
-  Value if_equal = {};
+  const ValueCondition* condition = nullptr;
+  std::string_view operand = {};  // of the condition
   bool with_old = false;
   bool has_no_time = false;  // KEEPTTL or PERSIST
   std::optional<ExpiryFormat> time = {};
   size_t time_at = 0;
+
+  [[nodiscard]] bool checks_existence() const { return if_absent || if_present; }
+  // True if NX or XX forbids writing this key.
+  [[nodiscard]] bool excludes(const KeyEntry& key) const {
+    return key.found ? if_absent : if_present;
+  }
+  [[nodiscard]] Stamp expiry(const Call& call) const {
+    if (!time.has_value()) {
+      return Stamp::never();
+    }
+    return expiry_at(call, time_at, *time, true);
+  }
 };
 
-SetOptions set_options(const Call& call, bool is_set) {
+SetOptions set_options(const Call& call, SetSyntax syntax, size_t first) {
   constexpr std::array<std::string_view, 4> kTimes = {"ex", "px", "exat", "pxat"};
+  const bool is_set = syntax == SetSyntax::kSet;
+  const bool stores = syntax != SetSyntax::kGetex;
   SetOptions options;
-  for (size_t at = is_set ? 3 : 2; at < call.size(); ++at) {
-    if (is_set && call.is(at, "nx")) {
+  size_t conditions = 0;
+  for (size_t at = first; at < call.size(); ++at) {
+    if (stores && call.is(at, "nx")) {
       options.if_absent = true;
-    } else if (is_set && call.is(at, "xx")) {
+    } else if (stores && call.is(at, "xx")) {
       options.if_present = true;
-    } else if (is_set && call.is(at, "ifeq") && !options.if_equal.has_value()) {
-      options.if_equal = call[++at];
+    } else if (const ValueCondition* const condition = find_value_condition(call[at])) {
+      Call::require(is_set && condition->level.number() <= call.session.level, kSyntaxError);
+      Call::require(!options.checks_existence(), kSyntaxError);
+      Call::require(++conditions == 1 || options.condition == condition, kSyntaxError);
+      options.condition = condition;
+      options.operand = call[++at];
     } else if (is_set && call.is(at, "get")) {
       options.with_old = true;
-    } else if (call.is(at, is_set ? "keepttl" : "persist")) {
+    } else if (call.is(at, stores ? "keepttl" : "persist")) {
       options.has_no_time = true;
     } else {
       const auto word = std::ranges::find_if(kTimes, [&](auto each) { return call.is(at, each); });
@@ -47,8 +139,11 @@ SetOptions set_options(const Call& call, bool is_set) {
       options.time = form;
     }
   }
-  Call::require(options.if_absent + options.if_present + options.if_equal.has_value() <= 1,
-                kSyntaxError);
+  // Redis lets a condition be repeated, or followed by NX or XX. Level 1 does not.
+  if (call.session.level < kLevel2.number()) {
+    Call::require(conditions + options.checks_existence() <= 1, kSyntaxError);
+  }
+  Call::require(!(options.if_absent && options.if_present), kSyntaxError);
   Call::require(!(options.has_no_time && options.time.has_value()), kSyntaxError);
   return options;
 }
@@ -62,21 +157,20 @@ void set_string(Call& call, std::string_view key, std::string_view value,
 void get(Call& call) { tell_value(call.reply, value_of(call.find_string(call[1]))); }
 
 void set(Call& call) {
-  const SetOptions options = set_options(call, true);
-  const bool has_time = options.time.has_value();
-  Stamp expires = Stamp::never();
-  if (has_time) {
-    expires = expiry_at(call, options.time_at, *options.time, true);
-  }
-  const bool compares = options.if_equal.has_value();
+  const SetOptions options = set_options(call, SetSyntax::kSet, 3);
+  const Stamp expires = options.expiry(call);
+  const bool compares = options.condition != nullptr;
   call.count_lookups(options.with_old ? 1 : 0);
-  const KeyEntry old =
-      options.with_old || compares ? call.find_string(call[1]) : call.find(call[1]);
-  bool is_refused = options.if_present;
-  if (compares) {
-    is_refused = value_of(old) != options.if_equal;
-  } else if (old.found) {
-    is_refused = options.if_absent;
+  const KeyEntry old = call.find(call.address(call[1]), options.with_old || compares);
+  Call::require(!options.with_old || old.type == Type::kString, kWrongType);
+  bool is_refused = options.excludes(old);
+  if (compares && !is_refused) {
+    Call::require(old.type == Type::kString, kWrongType);
+    is_refused = !options.condition->holds(call, old, options.operand);
+    // Redis counts a hit here. The counters are stored with the reply, so level 1 keeps its own.
+    if (old.found && call.session.level >= kLevel2.number()) {
+      ++call.session.lookups.hits;
+    }
   }
   if (options.with_old) {
     tell_value(call.reply, value_of(old));
@@ -87,17 +181,45 @@ void set(Call& call) {
   }
   if (!is_refused) {
     set_string(call, call[1], call[2], options.has_no_time ? old.expires : expires);
-    if (has_time) {
+    if (options.time.has_value()) {
       call.notify(KeyspaceEventClass::kGeneric, "expire", call[1]);
     }
   }
 }
 
-// With the option GET or IFEQ, SET reveals something about the old value, so it also needs the
+// With GET or a condition, SET reveals something about the old value, so it also needs the
 // right to read the key.
 void keys_of_set(Arguments arguments, KeyUses& uses) {
-  const bool reads = has_option(arguments, 3, "get") || has_option(arguments, 3, "ifeq");
+  const bool reads = has_option(arguments, 3, "get") || condition_of_set(arguments) != nullptr;
   uses.push_back({arguments[1], reads ? kReadWrite : rights::kWrite});
+}
+
+uint8_t level_of_set(Arguments arguments) {
+  const ValueCondition* const condition = condition_of_set(arguments);
+  return (condition == nullptr ? kLevel1 : condition->level).number();
+}
+
+void delex(Call& call) {
+  if (call.size() == 2) {
+    return call.reply.integer(delete_key(call, call[1]));
+  }
+  if (call.size() != 4) {
+    Call::fail(wrong_arity(call.command.name));
+  }
+  call.count_lookups(1);
+  const KeyEntry key = call.peek(call.address(call[1]), true);
+  if (!key.found) {
+    return call.reply.integer(0);
+  }
+  Call::require(key.type == Type::kString,
+                "ERR Key should be of string type if conditions are specified");
+  const ValueCondition* const condition = find_value_condition(call[2]);
+  Call::require(condition != nullptr, "ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+  call.reply.integer(condition->holds(call, key, call[3]) && delete_key(call, call[1]));
+}
+
+void keys_of_delex(Arguments arguments, KeyUses& uses) {
+  uses.push_back({arguments[1], arguments.size() > 2 ? kReadWrite : rights::kWrite});
 }
 
 void delifeq(Call& call) {
@@ -125,11 +247,11 @@ void getdel(Call& call) {
 
 void getex(Call& call) {
   call.count_lookups(1);
-  const SetOptions options = set_options(call, false);
+  const SetOptions options = set_options(call, SetSyntax::kGetex, 2);
   const KeyEntry key = call.find_string(call[1]);
   tell_value(call.reply, value_of(key));
   if (key.found && options.time.has_value()) {
-    expire_key(call, call[1], expiry_at(call, options.time_at, *options.time, true));
+    expire_key(call, call[1], options.expiry(call));
   } else if (options.has_no_time) {
     persist_key(call, call[1]);
   }
@@ -160,6 +282,51 @@ void mset(Call& call) {
     call.reply.integer(1);
   } else {
     call.reply.ok();
+  }
+}
+
+// Returns the keys and values of an MSETEX, or nothing if its count is invalid.
+Arguments pairs_of_msetex(Arguments arguments) {
+  const Arguments rest = arguments.subspan(2);
+  int64_t count = 0;
+  if (!state::parse_whole(arguments[1], count) || count < 0 || count > std::ssize(rest) / 2) {
+    return {};
+  }
+  return rest.first(2 * static_cast<size_t>(count));
+}
+
+void msetex(Call& call) {
+  constexpr std::string_view kInvalidCount = "ERR invalid numkeys value";
+  const int64_t count = call.integer(1, kInvalidCount);
+  Call::require(count > 0 && count <= INT32_MAX, kInvalidCount);
+  const Arguments pairs = pairs_of_msetex(call.arguments);
+  Call::require(!pairs.empty(), "ERR wrong number of key-value pairs");
+  const SetOptions options = set_options(call, SetSyntax::kMsetex, 2 + pairs.size());
+  const Stamp expires = options.expiry(call);
+  for (size_t at = 0; options.checks_existence() && at < pairs.size(); at += 2) {
+    if (options.excludes(call.find(pairs[at]))) {
+      return call.reply.integer(0);
+    }
+  }
+  for (size_t at = 0; at < pairs.size(); at += 2) {
+    const std::string_view key = pairs[at];
+    call.put_string(key, pairs[at + 1], options.has_no_time ? call.find(key).expires : expires);
+    // Redis sends these two events in the opposite order for SET.
+    if (options.time.has_value()) {
+      call.notify(KeyspaceEventClass::kGeneric, "expire", key);
+    }
+    call.notify(KeyspaceEventClass::kString, "set", key);
+  }
+  call.reply.integer(1);
+}
+
+void keys_of_msetex(Arguments arguments, KeyUses& uses) {
+  const Arguments pairs = pairs_of_msetex(arguments);
+  if (uses.empty()) {
+    uses.reserve(pairs.size() / 2);  // as in Command::add_keys()
+  }
+  for (size_t at = 0; at < pairs.size(); at += 2) {
+    uses.push_back({pairs[at], rights::kWrite});
   }
 }
 
@@ -339,7 +506,13 @@ constexpr KeyPositions kKeysOfPairs = {1, -1, 2};
 
 constexpr Command kStringCommands[] = {
     {"set", -3, kStore | kPut, KeyPositions{1, 1, 1, keys_of_set, copied_with_get<3>}, "string",
-     "1.0.0", kLevel1, "Sets the value of a key, optionally with a condition and a TTL.", set},
+     "1.0.0", kLevel1.with(level_of_set),
+     "Sets the value of a key, optionally with a condition and a TTL.", set},
+    {"delex", -2, kWrite | kFast, KeyPositions{1, 1, 1, keys_of_delex, nothing_copied}, "string",
+     "8.4.0", kLevel2, "Deletes a key, optionally with a condition on its value or its digest.",
+     delex},
+    {"digest", 2, kReadFast, kOneKey, "string", "8.4.0", kLevel2,
+     "Returns the XXH3 hash of the value of a key.", string_digest},
     {"delifeq", 3, kWrite | kFast, kOneKey.with(nothing_copied), "string", "9.0.0", kLevel1,
      "Deletes a key, only if it has the given value.", delifeq},
     {"setnx", 3, kStoreFast | kBlind, kOneKey, "string", "1.0.0", kLevel1,
@@ -362,6 +535,9 @@ constexpr Command kStringCommands[] = {
      "Sets several keys at once.", mset<false>},
     {"msetnx", -3, kStore | kBlind, kKeysOfPairs, "string", "1.0.1", kLevel1,
      "Sets several keys if none of them exists.", mset<true>},
+    {"msetex", -4, kStore | kBlind, KeyPositions{.find = keys_of_msetex, .copied = nothing_copied},
+     "string", "8.4.0", kLevel2,
+     "Sets several keys at once, optionally with a condition and a TTL.", msetex},
     {"incr", 2, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
      "Adds 1 to the integer that a key holds.", incrby<1>},
     {"decr", 2, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
