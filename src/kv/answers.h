@@ -108,6 +108,8 @@ struct ScanPage {
 
 // The answer to a RedisBatch, which is a batch of Redis commands (redis_verbs.h).
 struct RedisBatchResult {
+  static constexpr verb::Verb kInternal = {.name = {}, .text = {}, .version = 1, .levels = {0, 2}};
+  static constexpr verb::Rule kSinceVersion1 = {.since = 1};
   enum class Outcome : uint8_t {
     kDone = 0,
     // A blocking command such as BLPOP found no data, so the client must wait. `replies` has the
@@ -149,6 +151,7 @@ struct RedisBatchResult {
   // If not zero, `replies` is empty, and the answering node keeps them under this id. See
   // large_reply.h.
   uint64_t large_reply_id = 0;
+  uint64_t retry_millis = 0;  // for kBlocked; see redis::BlockedResult
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -166,6 +169,7 @@ struct RedisBatchResult {
     if (self.end == Outcome::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);
+      io("retry_millis", self.retry_millis, kSinceVersion1);
     }
   }
   bool operator==(const RedisBatchResult&) const = default;

@@ -441,6 +441,7 @@ void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, RedisBatc
   ran.end = RedisBatchResult::Outcome::kBlocked;
   ran.timeout_millis = static_cast<uint64_t>(blocked.timeout_millis);
   ran.again = again_;
+  ran.retry_millis = blocked.retry_millis;
 }
 
 // Runs the reader's current command. If only the leader runs it, as with a script, its writes and

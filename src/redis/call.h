@@ -94,6 +94,8 @@ struct ClientAccess {
 struct BlockedResult {
   int64_t timeout_millis = 0;           // 0: no timeout
   std::vector<std::string> again = {};  // the command to retry; empty: the same command
+  // If not 0, the command must be retried after this time even if none of its keys has changed.
+  uint64_t retry_millis = 0;
 };
 
 // The cost of looking up a key or a collection element, in steps of the command's WorkBudget. In a

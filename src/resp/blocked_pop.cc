@@ -194,6 +194,7 @@ void BlockedPop::wait(const kv::RedisBatchResult& ran) {
   if (stop_ != StopRequest::kNone) {
     return end_if_waiting();
   }
+  set_retry_timer(ran.retry_millis);
   // The attempt found no element at `ran.revision`. Retry at once if a key has changed since then.
   // Also retry if our subscription to changes starts after that revision and may have missed some.
   const Revision followed_after = deps_.queues.follow(group(), ran.revision);
@@ -213,6 +214,24 @@ void BlockedPop::begin_timeout(uint64_t millis) {
     if (const std::shared_ptr<BlockedPop> self = weak.lock()) {
       self->timer_ = env::TimerId::kNone;
       self->unblock();
+    }
+  });
+}
+
+// Replaces the previous timer; 0 only cancels it. A timer that fires during an attempt does
+// nothing, and that attempt sets the next one.
+void BlockedPop::set_retry_timer(uint64_t millis) {
+  if (retry_timer_ != env::TimerId::kNone) {
+    deps_.backend.timer.cancel(std::exchange(retry_timer_, env::TimerId::kNone));
+  }
+  if (millis == 0 || millis > limits::kTtlMillisMax) {
+    return;
+  }
+  const Duration delay = Duration::millis(static_cast<int64_t>(millis));
+  retry_timer_ = deps_.backend.run_after(delay, [weak = weak_from_this()] {
+    if (const std::shared_ptr<BlockedPop> self = weak.lock()) {
+      self->retry_timer_ = env::TimerId::kNone;
+      self->retry(false);
     }
   });
 }
@@ -243,6 +262,7 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   if (timer_ != env::TimerId::kNone) {
     deps_.backend.timer.cancel(timer_);
   }
+  set_retry_timer(0);
   // Each new element wakes only one blocked command. This command may have been woken for an
   // element that it did not take, so wake the next command on each key. That is unnecessary if this
   // command was stopped, as by a timeout, and none of its keys changed.

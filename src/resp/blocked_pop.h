@@ -14,6 +14,8 @@
 //        |                               v abandon()                    |
 //        +--------------------------->  kDone  <------------------------+
 //
+// XREADGROUP with CLAIM is also retried by a timer, when a pending entry has become idle enough.
+//
 // An attempt in flight cannot be cancelled. If the command times out or is unblocked meanwhile, the
 // client still gets any element that the attempt has popped.
 //
@@ -210,6 +212,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   void pop_after_earlier_commands(Revision revision);
   void on_answer(const Status& status, const kv::RedisBatchResult& ran);
   void begin_timeout(uint64_t millis);
+  void set_retry_timer(uint64_t millis);
   void wait(const kv::RedisBatchResult& ran);
   void end_if_waiting();
   void end(const Status& status, std::string_view reply);
@@ -230,6 +233,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   std::string error_reply_;  // if not empty, it is sent instead of timeout_reply_
   Instant started_at_;  // the timeout counts from here, not from the arrival of a pipelined command
   env::TimerId timer_ = env::TimerId::kNone;
+  env::TimerId retry_timer_ = env::TimerId::kNone;
   // The revision at which one of the command's keys last changed. If an attempt ran at an earlier
   // revision, the command must retry.
   Revision changed_at_;

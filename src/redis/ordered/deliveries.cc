@@ -39,6 +39,14 @@ ReplyAllowance allowance_of_read(const Call& call, bool has_count) {
   return allowance;
 }
 
+// Returns the position after the option of XREAD or XREADGROUP that begins at `at`.
+size_t skip_read_option(Arguments arguments, size_t at) {
+  if (is_word(arguments[at], "group")) {
+    return at + 3;
+  }
+  return at + (is_word(arguments[at], "noack") ? 1 : 2);
+}
+
 class XreadCommand {
  public:
   explicit XreadCommand(Call& call);
@@ -52,10 +60,16 @@ class XreadCommand {
   // discard their output, because an empty list would tell the client that it has read everything.
   bool serve(std::string_view key, EntryId after);
   bool serve_group(Stream& stream, EntryId after);
-  bool deliver_new(const Stream& stream, ConsumerGroup& group);
+  bool deliver_idle_and_new(const Stream& stream, ConsumerGroup& group);
   bool deliver_again(const Stream& stream, const ConsumerGroup& group, EntryId after);
-  bool write_entries(const Stream& stream, EntryId after,
-                     const std::function<void(EntryId, bool is_first)>& on_written);
+  // These functions append entries without an array header, and return their number.
+  uint64_t deliver_idle(const Stream& stream, ConsumerGroup& group);
+  uint64_t deliver_new(const Stream& stream, ConsumerGroup& group, uint64_t max);
+  uint64_t write_entries(const Stream& stream, EntryId after, uint64_t max,
+                         const std::function<void(EntryId, bool is_first)>& on_written);
+  // Returns false if the entry does not fit. `previous` is null for a new entry.
+  bool write_entry(const Stream& stream, const StreamEntry& entry, const PendingEntry* previous);
+  void retry_within(int64_t millis);
   void write_key(std::string_view key);
 
   Call& call_;
@@ -66,6 +80,9 @@ class XreadCommand {
   std::optional<int64_t> timeout_millis_;
   uint64_t count_max_ = UINT64_MAX;
   bool needs_acknowledgements_ = true;
+  std::optional<int64_t> idle_millis_min_;  // set by CLAIM
+  const WorkAllowance index_work_{call_};
+  std::optional<int64_t> retry_millis_;  // the time until CLAIM may find an entry
   Arguments keys_;
   // For each key, the id after which to read. In XREADGROUP, kLargestId stands for ">".
   std::vector<EntryId> positions_;
@@ -103,6 +120,13 @@ size_t XreadCommand::read_option(size_t at) {
     Call::require(
         has_group_,
         "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.");
+  } else if (call_.session.level >= kLevel2.number() && call_.is(at, "claim")) {
+    Call::require(++at < call_.size(), kSyntaxError);
+    Call::require(
+        has_group_,
+        "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.");
+    idle_millis_min_ = call_.integer(at, "ERR min-idle-time is not an integer or out of range");
+    Call::require(*idle_millis_min_ >= 0, "ERR min-idle-time must be a positive integer");
   } else {
     Call::require(call_.is(at, "noack"), kSyntaxError);
     Call::require(
@@ -167,7 +191,8 @@ void XreadCommand::run() {
   if (timeout_millis_.has_value()) {
     // A blocked command runs again when it is woken. Replace "$" by the current last id, so that
     // the next run does not skip the entries that were added during the wait.
-    BlockedResult blocked{*timeout_millis_};
+    BlockedResult blocked{.timeout_millis = *timeout_millis_,
+                          .retry_millis = static_cast<uint64_t>(retry_millis_.value_or(0))};
     if (!has_group_) {
       blocked.again.assign(call_.arguments.begin(), call_.arguments.end() - std::ssize(keys_));
       std::ranges::transform(positions_, std::back_inserter(blocked.again), &EntryId::text);
@@ -186,21 +211,82 @@ bool XreadCommand::serve(std::string_view key, EntryId after) {
     return false;
   }
   write_key(key);
-  return write_entries(stream, after, [](EntryId, bool) {});
+  const ReplyWriter::Savepoint mark = call_.reply.mark();
+  const uint64_t count = write_entries(stream, after, count_max_, [](EntryId, bool) {});
+  call_.reply.array_since(mark, count);
+  return count > 0;
 }
 
 bool XreadCommand::serve_group(Stream& stream, EntryId after) {
   ConsumerGroup group(stream, *group_);
-  if (after == kLargestId && stream.id_at(SequenceSide::kLast) <= group.last_id) {
-    group.note_empty_poll(consumer_);
-    stream.save_changes();
-    return false;
-  }
-  write_key(stream.key());
-  const bool is_served =
-      after == kLargestId ? deliver_new(stream, group) : deliver_again(stream, group, after);
+  const bool is_served = after == kLargestId ? deliver_idle_and_new(stream, group)
+                                             : deliver_again(stream, group, after);
   stream.save_changes();
   return is_served;
+}
+
+bool XreadCommand::deliver_idle_and_new(const Stream& stream, ConsumerGroup& group) {
+  const bool has_new = stream.id_at(SequenceSide::kLast) > group.last_id;
+  uint64_t count = 0;
+  if (has_new || idle_millis_min_.has_value()) {
+    write_key(stream.key());
+    const ReplyWriter::Savepoint mark = call_.reply.mark();
+    if (idle_millis_min_.has_value()) {
+      count = deliver_idle(stream, group);
+    }
+    if (has_new && count < count_max_) {
+      count += deliver_new(stream, group, count_max_ - count);
+    }
+    call_.reply.array_since(mark, count);
+  }
+  if (!has_new && count == 0) {
+    group.note_empty_poll(consumer_);
+  }
+  return count > 0;
+}
+
+uint64_t XreadCommand::deliver_idle(const Stream& stream, ConsumerGroup& group) {
+  if (!group.build_idle_index(index_work_)) {
+    retry_within(1);
+  }
+  const CollectionRows index = group.idle_index();
+  std::optional<EntryId> first_claimed;
+  uint64_t count = 0;
+  for (CollectionRows::Cursor at = index.first(); at.valid() && count < count_max_; at.next()) {
+    const EntryId id = EntryId::of_row(at.name().substr(at.name().size() - EntryId::kRowBytes));
+    if (id == first_claimed) {
+      break;  // claimed entries move to the end of the index, where CLAIM 0 meets them again
+    }
+    const PendingEntry old = group.find(id).value();
+    if (const int64_t wait = *idle_millis_min_ - idle_millis(call_, old); wait > 0) {
+      retry_within(wait);
+      break;
+    }
+    bool is_found = false;
+    bool fits = false;
+    stream.for_each(id, id, SequenceSide::kFirst, [&](const StreamEntry& entry) {
+      is_found = true;
+      fits = write_entry(stream, entry, &old);
+      return false;
+    });
+    if (fits) {
+      if (count++ == 0) {
+        first_claimed = id;
+        group.see(consumer_, true);
+      }
+      group.assign(id, {std::string(consumer_), call_.now().millis(), old.deliveries + 1});
+    } else if (!is_found && !index_work_.is_used_up()) {
+      index.erase(at.name());  // or every later call would have to skip the deleted entry
+    } else {
+      retry_within(1);
+      break;
+    }
+  }
+  return count;
+}
+
+void XreadCommand::retry_within(int64_t millis) {
+  retry_millis_ = std::min(millis, retry_millis_.value_or(millis));
 }
 
 void XreadCommand::write_key(std::string_view key) {
@@ -212,36 +298,51 @@ void XreadCommand::write_key(std::string_view key) {
   call_.reply.bulk(key);
 }
 
-bool XreadCommand::write_entries(const Stream& stream, EntryId after,
-                                 const std::function<void(EntryId, bool is_first)>& on_written) {
-  const ReplyWriter::Savepoint mark = call_.reply.mark();
-  uint64_t count = 0;
-  stream.for_each(after.next(), kLargestId, SequenceSide::kFirst, [&](const StreamEntry& entry) {
-    if (!allowance_.try_add(entry.reply_bytes())) {
-      return false;
-    }
-    stream.write_entry(entry);
-    on_written(entry.id, count == 0);
-    return ++count < count_max_;
-  });
-  call_.reply.array_since(mark, count);
-  return count > 0;
+// With CLAIM, each entry also has its idle time and the number of its earlier deliveries.
+bool XreadCommand::write_entry(const Stream& stream, const StreamEntry& entry,
+                               const PendingEntry* previous) {
+  constexpr size_t kIntegerBytesMax = 23;
+  const size_t integers = idle_millis_min_.has_value() ? 2 : 0;
+  if (!allowance_.try_add(entry.reply_bytes() + integers * kIntegerBytesMax)) {
+    return false;
+  }
+  stream.write_entry(entry, integers);
+  if (integers > 0) {
+    call_.reply.integer(previous == nullptr ? 0 : idle_millis(call_, *previous));
+    write_count(call_, previous == nullptr ? 0 : previous->deliveries);
+  }
+  return true;
 }
 
-bool XreadCommand::deliver_new(const Stream& stream, ConsumerGroup& group) {
+uint64_t XreadCommand::write_entries(
+    const Stream& stream, EntryId after, uint64_t max,
+    const std::function<void(EntryId, bool is_first)>& on_written) {
+  uint64_t count = 0;
+  stream.for_each(after.next(), kLargestId, SequenceSide::kFirst, [&](const StreamEntry& entry) {
+    if (!write_entry(stream, entry, nullptr)) {
+      return false;
+    }
+    on_written(entry.id, count == 0);
+    return ++count < max;
+  });
+  return count;
+}
+
+uint64_t XreadCommand::deliver_new(const Stream& stream, ConsumerGroup& group, uint64_t max) {
   group.see(consumer_, needs_acknowledgements_);
   const PendingEntry pending{std::string(consumer_), call_.now().millis()};
-  const bool is_served = write_entries(stream, group.last_id, [&](EntryId id, bool is_first) {
+  const uint64_t count = write_entries(stream, group.last_id, max, [&](EntryId id, bool is_first) {
     group.advance(id, is_first);
     if (needs_acknowledgements_) {
       group.assign(id, pending);
     }
   });
   group.save();
-  return is_served;
+  return count;
 }
 
 bool XreadCommand::deliver_again(const Stream& stream, const ConsumerGroup& group, EntryId after) {
+  write_key(stream.key());
   CollectionRows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row());
   if (at.valid() || !group.consumers.find(consumer_).has_value()) {
     group.see(consumer_, false);
@@ -407,18 +508,22 @@ void xread(Call& call) {
 void xread_keys(Arguments arguments, KeyUses& uses) {
   size_t at = 1;
   while (at < arguments.size() && !is_word(arguments[at], "streams")) {
-    if (is_word(arguments[at], "group")) {
-      at += 3;
-    } else if (is_word(arguments[at], "noack")) {
-      ++at;
-    } else {
-      at += 2;
-    }
+    at = skip_read_option(arguments, at);
   }
   const uint8_t needed = is_word(arguments[0], "xread") ? rights::kRead : kReadWrite;
   for (size_t index = 0; at + 2 * index + 2 < arguments.size(); ++index) {
     uses.push_back({arguments[at + 1 + index], needed});
   }
+}
+
+uint8_t xreadgroup_level(Arguments arguments) {
+  for (size_t at = 1; at < arguments.size() && !is_word(arguments[at], "streams");
+       at = skip_read_option(arguments, at)) {
+    if (is_word(arguments[at], "claim")) {
+      return kLevel2.number();
+    }
+  }
+  return kLevel1.number();
 }
 
 void xack(Call& call) {

@@ -67,6 +67,17 @@ std::string tag_with(std::string tag, std::string_view name) {
   return tag;
 }
 
+std::string idle_row(EntryId id, int64_t delivered_millis, uint64_t delivered_revision) {
+  std::string name;
+  append_big_endian(static_cast<uint64_t>(delivered_millis), name);
+  append_big_endian(delivered_revision, name);
+  return name.append(id.row());
+}
+
+std::string idle_row(EntryId id, const PendingEntry& entry) {
+  return idle_row(id, entry.delivered_millis, entry.delivered_revision);
+}
+
 }  // namespace
 
 // ---- ids ----------------------------------------------------------------------------------------
@@ -215,6 +226,7 @@ bool Stream::erase(EntryId id) {
   }
   replace(row, entries);
   --count;
+  max_deleted_id = std::max(max_deleted_id, id);
   return true;
 }
 
@@ -256,6 +268,32 @@ uint64_t Stream::trim_blocks(uint64_t max, std::optional<EntryId> kept) {
   });
   count -= removed;
   return removed;
+}
+
+void Stream::erase_chosen(const std::function<CollectionRows::Choice(EntryId)>& choose) {
+  using Choice = CollectionRows::Choice;
+  Choice choice = Choice::kKeep;
+  std::string block;  // a copy, because `choose` may change the table
+  std::vector<StreamEntry> kept;
+  for (CollectionRows::Cursor row = blocks_.first();; row.next(), kept.clear()) {
+    block = row.valid() ? row.value() : last_block_;
+    const std::vector<StreamEntry> entries = decode(block);
+    for (const StreamEntry& entry : entries) {
+      if (choice != Choice::kStop) {
+        choice = choose(entry.id);
+      }
+      if (choice != Choice::kErase) {
+        kept.push_back(entry);
+      }
+    }
+    if (kept.size() < entries.size()) {
+      replace(row, kept);
+      count -= entries.size() - kept.size();
+    }
+    if (choice == Choice::kStop || !row.valid()) {
+      return;
+    }
+  }
 }
 
 void Stream::save_changes() {
@@ -356,9 +394,9 @@ std::optional<size_t> Stream::reply_bytes_of(EntryId id) const {
   return entry->reply_bytes();
 }
 
-void Stream::write_entry(const StreamEntry& entry) const {
+void Stream::write_entry(const StreamEntry& entry, size_t extra_elements) const {
   ReplyWriter& reply = call().reply;
-  reply.array(2);
+  reply.array(2 + extra_elements);
   reply.bulk(entry.id.text());
   uint64_t pairs = 0;
   for (Reader names(entry.names); names.left() > 0; names.bytes()) {
@@ -405,6 +443,9 @@ ConsumerGroup::ConsumerGroup(Stream& stream, std::string_view name)
     Reader reader(*value);
     last_id = read_id(reader);
     read = reader.varint() - 1;
+    if (reader.left() > 0) {
+      indexed_until_ = read_id(reader);
+    }
     found_ = true;
   }
 }
@@ -415,12 +456,18 @@ void ConsumerGroup::save() {
   Writer writer(value);
   write_id(last_id, writer);
   writer.varint(read + 1);
+  if (indexed_until_.has_value()) {
+    write_id(*indexed_until_, writer);
+  }
   stream_.groups.put(name_, value);
 }
 
 void ConsumerGroup::destroy() {
   for (const char* const tag : {"c", "p", "q"}) {
     stream_.rows(tag_with(tag, name_)).clear();
+  }
+  if (indexed_until_.has_value()) {
+    idle_index().clear();
   }
   stream_.groups.erase(name_);
 }
@@ -463,7 +510,7 @@ void ConsumerGroup::note_empty_poll(std::string_view consumer) const {
   }
 }
 
-uint64_t ConsumerGroup::remove(std::string_view consumer) const {
+uint64_t ConsumerGroup::remove(std::string_view consumer) {
   using Choice = CollectionRows::Choice;
   const CollectionRows own = pending_of(consumer);
   const uint64_t count = own.size();
@@ -471,8 +518,18 @@ uint64_t ConsumerGroup::remove(std::string_view consumer) const {
     pending.erase_chosen({}, [consumer](std::string_view, std::string_view value) {
       return Reader(value).bytes() == consumer ? Choice::kErase : Choice::kKeep;
     });
+    // A search for each index row could exceed the budget. The next CLAIM rebuilds the index.
+    if (indexed_until_.has_value() && count > 0) {
+      idle_index().clear();
+      indexed_until_ = kLeastId;
+      save();
+    }
   } else {
     for (CollectionRows::Cursor at = own.first(); at.valid(); at.next()) {
+      if (indexed_until_.has_value()) {
+        const EntryId id = EntryId::of_row(at.name());
+        idle_index().erase(idle_row(id, find(id).value()));
+      }
       pending.erase(at.name());
     }
   }
@@ -483,8 +540,8 @@ uint64_t ConsumerGroup::remove(std::string_view consumer) const {
 
 void ConsumerGroup::assign(EntryId id, const PendingEntry& to) const {
   const std::string row = id.row();
-  if (const std::optional<PendingEntry> old = find(id);
-      !old.has_value() || old->consumer != to.consumer) {
+  const std::optional<PendingEntry> old = find(id);
+  if (!old.has_value() || old->consumer != to.consumer) {
     if (old.has_value()) {
       pending_of(old->consumer).erase(row);
     }
@@ -495,6 +552,15 @@ void ConsumerGroup::assign(EntryId id, const PendingEntry& to) const {
   writer.bytes(to.consumer);
   writer.varint(static_cast<uint64_t>(to.delivered_millis));
   writer.varint(to.deliveries);
+  if (indexed_until_.has_value()) {
+    const CollectionRows index = idle_index();
+    if (old.has_value()) {
+      index.erase(idle_row(id, *old));
+    }
+    const uint64_t revision = stream_.call().session.view.revision();
+    index.put(idle_row(id, to.delivered_millis, revision), {});
+    writer.varint(revision);
+  }
   pending.put(row, value);
 }
 
@@ -503,6 +569,9 @@ bool ConsumerGroup::acknowledge(EntryId id) const {
   if (old.has_value()) {
     pending.erase(id.row());
     pending_of(old->consumer).erase(id.row());
+    if (indexed_until_.has_value()) {
+      idle_index().erase(idle_row(id, *old));
+    }
   }
   return old.has_value();
 }
@@ -522,19 +591,38 @@ void ConsumerGroup::advance(EntryId id, bool is_first) {
   last_id = id;
 }
 
+bool ConsumerGroup::build_idle_index(const WorkAllowance& work) {
+  if (indexed_until_ == kLargestId) {
+    return true;
+  }
+  const CollectionRows index = idle_index();
+  indexed_until_ = indexed_until_.value_or(kLeastId);
+  CollectionRows::Cursor at = pending.at_or_after(indexed_until_->row());
+  for (; at.valid() && !work.is_used_up(); at.next()) {
+    const EntryId id = EntryId::of_row(at.name());
+    index.put(idle_row(id, PendingEntry::of_row(at.value())), {});
+    indexed_until_ = id;
+  }
+  if (!at.valid()) {
+    indexed_until_ = kLargestId;
+  }
+  save();
+  return !at.valid();
+}
+
 std::optional<PendingEntry> ConsumerGroup::find(EntryId id) const {
   const std::optional<std::string_view> value = pending.find(id.row());
   if (!value.has_value()) {
     return std::nullopt;
   }
-  Reader reader(*value);
-  return PendingEntry{std::string(reader.bytes()), static_cast<int64_t>(reader.varint()),
-                      reader.varint()};
+  return PendingEntry::of_row(*value);
 }
 
 CollectionRows ConsumerGroup::pending_of(std::string_view consumer) const {
   return stream_.rows(tag_with(tag_with("q", name_), consumer));
 }
+
+CollectionRows ConsumerGroup::idle_index() const { return stream_.rows(tag_with("t", name_)); }
 
 std::optional<uint64_t> ConsumerGroup::lag() const {
   if (stream_.count == 0 ||
@@ -548,6 +636,12 @@ std::optional<uint64_t> ConsumerGroup::lag() const {
     return std::nullopt;
   }
   return stream_.added - done;
+}
+
+PendingEntry PendingEntry::of_row(std::string_view value) {
+  Reader reader(value);
+  return {std::string(reader.bytes()), static_cast<int64_t>(reader.varint()), reader.varint(),
+          reader.left() > 0 ? reader.varint() : 0};
 }
 
 ConsumerTimes ConsumerTimes::of_row(std::string_view value) {

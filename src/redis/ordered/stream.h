@@ -18,6 +18,15 @@
 //     `p` group', id           -> consumer', last delivery time varint, delivery count varint
 //     `q` group', consumer', id
 //
+// Since format level 2, a group's first XREADGROUP with CLAIM gives it an idle index, which lists
+// its pending entries in the order of their last delivery. Other groups do not pay for it.
+//
+//     `t` group', last delivery time u64, delivery revision u64, id
+//
+// Such a group appends ConsumerGroup::indexed_until_ to its `g` value, and the delivery revision (a
+// varint) to each `p` value that it writes. Commands of every level maintain an existing index,
+// because a command of level 1 may still be in flight when the upgrade is finalized.
+//
 // An id takes 16 bytes in a row's name, and two varints in a value. As in Redis, an entry is
 // encoded relative to the first entry of its block:
 //
@@ -40,6 +49,8 @@
 namespace quorate::redis::ordered {
 
 struct EntryId {
+  static constexpr size_t kRowBytes = 16;
+
   uint64_t millis = 0;
   uint64_t sequence = 0;
 
@@ -76,6 +87,21 @@ struct StreamEntry {
   [[nodiscard]] size_t reply_bytes() const;
 };
 
+// Limits work that a command may leave to its next call, so that a backlog cannot make every call
+// exceed its WorkBudget. A step changes at most 64 bytes, so this also bounds the memory.
+class WorkAllowance {
+ public:
+  explicit WorkAllowance(const Call& call) : call_(call), steps_before_(call.session.steps) {}
+
+  [[nodiscard]] bool is_used_up() const { return call_.session.steps - steps_before_ > kStepsMax; }
+
+ private:
+  static constexpr uint64_t kStepsMax = 4'000'000;
+
+  const Call& call_;
+  const uint64_t steps_before_;
+};
+
 class Stream : public Collection {
  public:
   // The value of an entry count when deletions have made the real count impossible to determine.
@@ -86,11 +112,14 @@ class Stream : public Collection {
   // Appends an entry. REQUIRES: `id` is larger than every id in the stream, and `words` alternates
   // between field names and values.
   void add(EntryId id, Arguments words);
-  // Returns false if there is no such entry.
+  // Returns false if there is no such entry. Unlike a trim, this updates `max_deleted_id`.
   bool erase(EntryId id);
   // Removes up to `max` of the oldest entries, and returns how many were removed. If `kept` is set,
   // only entries with an id below `kept` are removed.
   uint64_t trim(uint64_t max, std::optional<EntryId> kept);
+  // Visits the entries from the oldest on, and erases those that `choose` selects. `choose` may
+  // change consumer groups.
+  void erase_chosen(const std::function<CollectionRows::Choice(EntryId)>& choose);
   // Saves the stream if it has changed. Call this instead of the inherited save(), which does not
   // encode the stream's own members, such as `last_id`.
   void save_changes();
@@ -113,7 +142,8 @@ class Stream : public Collection {
   // Returns StreamEntry::reply_bytes(), or nothing if there is no such entry.
   [[nodiscard]] std::optional<size_t> reply_bytes_of(EntryId id) const;
 
-  void write_entry(const StreamEntry& entry) const;
+  // The caller must complete the entry's array with `extra_elements` more elements.
+  void write_entry(const StreamEntry& entry, size_t extra_elements = 0) const;
   // Writes the entry with this id to the reply. Returns false, and writes nothing, if it is
   // missing.
   bool write_entry(EntryId id) const;
@@ -144,9 +174,15 @@ class Stream : public Collection {
 
 // An entry that was delivered to a consumer and not yet acknowledged.
 struct PendingEntry {
+  // Decodes the value of a `p` row.
+  [[nodiscard]] static PendingEntry of_row(std::string_view value);
+
   std::string consumer;
   int64_t delivered_millis = 0;
   uint64_t deliveries = 1;
+  // Orders the deliveries of one millisecond. ConsumerGroup::assign() sets it if the group has an
+  // idle index.
+  uint64_t delivered_revision = 0;
 };
 
 struct ConsumerTimes {
@@ -175,7 +211,7 @@ class ConsumerGroup {
   // at most once a second, so that polling rarely writes to the Raft log.
   void note_empty_poll(std::string_view consumer) const;
   // Removes a consumer and its pending entries, and returns the number of those entries.
-  uint64_t remove(std::string_view consumer) const;
+  uint64_t remove(std::string_view consumer);
   // Adds an entry to the pending list, or reassigns it.
   void assign(EntryId id, const PendingEntry& to) const;
   // Returns false if the entry was not pending.
@@ -183,11 +219,16 @@ class ConsumerGroup {
   // Sets the group's last delivered id to `id`, and updates its entries-read counter. `is_first` is
   // true for the first entry that a command delivers.
   void advance(EntryId id, bool is_first);
+  // Creates the idle index, or continues to build it. Returns true if it is complete.
+  [[nodiscard]] bool build_idle_index(const WorkAllowance& work);
 
   [[nodiscard]] bool found() const { return found_; }
   [[nodiscard]] std::optional<PendingEntry> find(EntryId id) const;
   // Returns the rows that list the pending entries of one consumer. Each row's name is an entry id.
   [[nodiscard]] CollectionRows pending_of(std::string_view consumer) const;
+  // Returns the rows of the idle index. Each row's name ends with an entry id. The row of an entry
+  // that was deleted from the stream may be erased, although the entry stays pending.
+  [[nodiscard]] CollectionRows idle_index() const;
   // The number of entries that are yet to be delivered, if it can be determined.
   [[nodiscard]] std::optional<uint64_t> lag() const;
 
@@ -202,6 +243,9 @@ class ConsumerGroup {
   Stream& stream_;
   const std::string name_;
   bool found_ = false;
+  // Set if the group has an idle index. Pending entries from this id on may be missing from the
+  // index, unless it is kLargestId.
+  std::optional<EntryId> indexed_until_;
 };
 
 // Quotes and truncates a name for an error message.
@@ -210,6 +254,7 @@ class ConsumerGroup {
 // The commands that deliver, acknowledge and claim entries. xread() also implements XREADGROUP.
 void xread(Call& call);
 void xread_keys(Arguments arguments, KeyUses& uses);
+[[nodiscard]] uint8_t xreadgroup_level(Arguments arguments);
 void xack(Call& call);
 void xpending(Call& call);
 void xclaim(Call& call);

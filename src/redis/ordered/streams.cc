@@ -2,7 +2,10 @@
 // Implements Redis stream commands such as XADD, XTRIM, XRANGE, XGROUP and XINFO. The commands for
 // consumers, such as XREAD and XACK, are in deliveries.cc.
 #include <algorithm>
+#include <set>
 #include <string>
+#include <utility>
+#include <vector>
 
 #include "redis/families.h"
 #include "redis/ordered/stream.h"
@@ -15,6 +18,96 @@ void finish_stream(Call& call, Stream& stream, std::string_view event) {
   call.notify(KeyspaceEventClass::kStream, event, stream.key());
 }
 
+// ---- references from consumer groups ------------------------------------------------------------
+
+// Says how a deletion treats an entry that consumer groups still need.
+enum class ReferencePolicy : uint8_t {
+  kKeep,    // KEEPREF: the entry is deleted, but stays pending
+  kDelete,  // DELREF: the entry is also removed from all pending lists
+  kAcked,   // ACKED: the entry stays until every group has read and acknowledged it
+};
+
+std::optional<ReferencePolicy> reference_policy_named(std::string_view word) {
+  if (is_word(word, "keepref")) {
+    return ReferencePolicy::kKeep;
+  }
+  if (is_word(word, "delref")) {
+    return ReferencePolicy::kDelete;
+  }
+  if (is_word(word, "acked")) {
+    return ReferencePolicy::kAcked;
+  }
+  return std::nullopt;
+}
+
+// Opens the consumer groups that a deletion with this policy must consider.
+struct ReferringGroups {
+  ReferringGroups(Call& call, Stream& stream, ReferencePolicy policy) {
+    constexpr uint64_t kGroupBytes = 512;  // with its cursor in a PendingMerge
+    if (policy == ReferencePolicy::kKeep) {
+      return;
+    }
+    for (CollectionRows::Cursor at = stream.groups.first(); at.valid(); at.next()) {
+      call.allocate(kGroupBytes + 3 * at.name().size());
+      read_by_all = std::min(read_by_all, all.emplace_back(stream, at.name()).last_id);
+    }
+  }
+
+  std::vector<ConsumerGroup> all;
+  EntryId read_by_all = kLargestId;  // the lowest last delivered id
+};
+
+// Merges the pending lists of all groups, so that a trim need not search each group for each entry.
+// REQUIRES: the ids of successive calls ascend.
+class PendingMerge {
+ public:
+  explicit PendingMerge(std::span<const ConsumerGroup> groups) : groups_(groups) {
+    for (const ConsumerGroup& group : groups) {
+      queue_.emplace(kLeastId, cursors_.size());
+      cursors_.push_back(group.pending.first());
+    }
+  }
+
+  [[nodiscard]] bool is_pending(EntryId id);
+  void acknowledge_in_all_groups(EntryId id) {
+    while (is_pending(id)) {
+      const size_t group = queue_.begin()->second;
+      groups_[group].acknowledge(id);
+      cursors_[group].next();
+    }
+  }
+
+ private:
+  const std::span<const ConsumerGroup> groups_;
+  std::vector<CollectionRows::Cursor> cursors_;
+  // The groups, sorted by a lower bound of their next pending id.
+  std::set<std::pair<EntryId, size_t>> queue_;
+};
+
+// The group that has the entry stays first in the queue. So a run of entries that are pending in
+// many groups moves only one cursor.
+bool PendingMerge::is_pending(EntryId id) {
+  const std::string row = id.row();
+  while (!queue_.empty() && queue_.begin()->first <= id) {
+    const size_t group = queue_.begin()->second;
+    CollectionRows::Cursor& at = cursors_[group];
+    if (at.valid() && at.name() < row) {
+      at.next();  // usually enough, and cheaper than a search
+    }
+    if (at.valid() && at.name() < row) {
+      at = groups_[group].pending.at_or_after(row);
+    }
+    if (at.valid() && at.name() == row) {
+      return true;
+    }
+    queue_.erase(queue_.begin());
+    if (at.valid()) {
+      queue_.emplace(EntryId::of_row(at.name()), group);
+    }
+  }
+  return false;
+}
+
 // ---- entries ------------------------------------------------------------------------------------
 
 // The trimming options of XADD and XTRIM. With "~", Redis only removes whole blocks of entries. We
@@ -22,24 +115,36 @@ void finish_stream(Call& call, Stream& stream, std::string_view event) {
 // entries one command removes.
 class TrimOptions {
  public:
-  // Parses MAXLEN, MINID or LIMIT at argument `at`, and advances `at` past the option's value.
+  // Parses MAXLEN, MINID, LIMIT or a ReferencePolicy at argument `at`, and advances `at` past it.
   // Returns false if no such option begins there.
   bool read(const Call& call, size_t& at);
   void check(bool is_required) const;
   // Returns the number of removed entries.
-  uint64_t run(Stream& stream) const;
+  uint64_t run(Call& call, Stream& stream) const;
 
  private:
   static constexpr uint64_t kRoughCountMax = 10'000;
+
+  uint64_t run_with_policy(Call& call, Stream& stream, uint64_t max) const;
+  [[nodiscard]] bool is_by_id() const { return least_id_ != kLeastId; }
+  [[nodiscard]] bool may_stop_early() const { return is_rough_ && limit_ != 0; }
 
   bool is_given_ = false;
   bool is_rough_ = false;
   uint64_t count_max_ = UINT64_MAX;
   EntryId least_id_;
   std::optional<uint64_t> limit_;  // 0: none
+  std::optional<ReferencePolicy> policy_;
 };
 
 bool TrimOptions::read(const Call& call, size_t& at) {
+  if (call.session.level >= kLevel2.number() && at < call.size() && !policy_.has_value()) {
+    policy_ = reference_policy_named(call[at]);
+    if (policy_.has_value()) {
+      ++at;
+      return true;
+    }
+  }
   const bool by_count = call.is(at, "maxlen");
   if (at + 1 >= call.size() || !(by_count || call.is(at, "minid") || call.is(at, "limit"))) {
     return false;
@@ -73,13 +178,58 @@ void TrimOptions::check(bool is_required) const {
                 "ERR syntax error, LIMIT cannot be used without the special ~ option");
 }
 
-uint64_t TrimOptions::run(Stream& stream) const {
-  const bool is_by_id = least_id_ != kLeastId;
-  uint64_t max = is_by_id ? stream.count : stream.count - std::min(stream.count, count_max_);
-  if (is_rough_ && limit_ != 0) {
+uint64_t TrimOptions::run(Call& call, Stream& stream) const {
+  uint64_t max = is_by_id() ? stream.count : stream.count - std::min(stream.count, count_max_);
+  if (may_stop_early()) {
     max = std::min(max, limit_.value_or(kRoughCountMax));
   }
-  return stream.trim(max, is_by_id ? std::optional(least_id_) : std::nullopt);
+  if (max > 0 && policy_.value_or(ReferencePolicy::kKeep) != ReferencePolicy::kKeep) {
+    return run_with_policy(call, stream, max);
+  }
+  return stream.trim(max, is_by_id() ? std::optional(least_id_) : std::nullopt);
+}
+
+uint64_t TrimOptions::run_with_policy(Call& call, Stream& stream, uint64_t max) const {
+  using Choice = CollectionRows::Choice;
+  const ReferringGroups groups(call, stream, *policy_);
+  PendingMerge pending(groups.all);
+  const WorkAllowance work(call);
+  uint64_t removed = 0;
+  stream.erase_chosen([&](EntryId id) {
+    if (removed == max || (is_by_id() && id >= least_id_) ||
+        (may_stop_early() && work.is_used_up())) {
+      return Choice::kStop;
+    }
+    if (policy_ == ReferencePolicy::kDelete) {
+      pending.acknowledge_in_all_groups(id);
+    } else if (id > groups.read_by_all) {
+      return Choice::kStop;
+    } else if (pending.is_pending(id)) {
+      return Choice::kKeep;
+    }
+    ++removed;
+    return Choice::kErase;
+  });
+  return removed;
+}
+
+// Returns the format level of the options of XADD or XTRIM. It stops at the id of XADD, because a
+// field may have the name of an option.
+uint8_t trim_level(Arguments arguments) {
+  for (size_t at = 2; at < arguments.size(); ++at) {
+    const std::string_view word = arguments[at];
+    if (reference_policy_named(word).has_value()) {
+      return kLevel2.number();
+    }
+    if (is_word(word, "maxlen") || is_word(word, "minid") || is_word(word, "limit")) {
+      if (++at < arguments.size() && (arguments[at] == "~" || arguments[at] == "=")) {
+        ++at;
+      }
+    } else if (!is_word(word, "nomkstream")) {
+      break;
+    }
+  }
+  return kLevel1.number();
 }
 
 void xadd(Call& call) {
@@ -117,7 +267,7 @@ void xadd(Call& call) {
   Call::require(id > stream.last_id,
                 "ERR The ID specified in XADD is equal or smaller than the target stream top item");
   stream.add(id, call.arguments.subspan(at + 1));
-  const uint64_t trimmed = trim.run(stream);
+  const uint64_t trimmed = trim.run(call, stream);
   finish_stream(call, stream, "xadd");
   if (trimmed > 0) {
     call.notify(KeyspaceEventClass::kStream, "xtrim", stream.key());
@@ -132,7 +282,7 @@ void xtrim(Call& call) {
   }
   trim.check(true);
   Stream stream(call, call[1]);
-  const uint64_t count = trim.run(stream);
+  const uint64_t count = trim.run(call, stream);
   if (count > 0) {
     finish_stream(call, stream, "xtrim");
   }
@@ -143,14 +293,100 @@ void xdel(Call& call) {
   Stream stream(call, call[1]);
   const uint64_t count_before = stream.count;
   for (size_t at = 2; stream.found() && at < call.size(); ++at) {
-    if (const EntryId id = id_of(call[at]); stream.erase(id)) {
-      stream.max_deleted_id = std::max(stream.max_deleted_id, id);
-    }
+    stream.erase(id_of(call[at]));
   }
   if (stream.count != count_before) {
     finish_stream(call, stream, "xdel");
   }
   write_count(call, count_before - stream.count);
+}
+
+// The arguments "[KEEPREF | DELREF | ACKED] IDS count id ..." of XDELEX and XACKDEL.
+struct DeletionArguments {
+  ReferencePolicy policy;
+  Arguments ids;
+};
+
+DeletionArguments read_deletion_arguments(const Call& call, size_t at) {
+  std::optional<ReferencePolicy> policy;
+  Arguments ids;
+  while (at < call.size()) {
+    if (call.is(at, "ids")) {
+      const uint64_t count =
+          at_least(call, at + 1, 1, "ERR Number of IDs must be a positive integer");
+      at += 2;
+      Call::require(count <= call.size() - at,
+                    "ERR The `numids` parameter must match the number of arguments");
+      ids = call.arguments.subspan(at, count);
+      at += count;
+    } else {
+      Call::require(!policy.has_value(), kSyntaxError);
+      policy = reference_policy_named(call[at++]);
+      Call::require(policy.has_value(), kSyntaxError);
+    }
+  }
+  return {policy.value_or(ReferencePolicy::kKeep), ids};
+}
+
+// The reply of XDELEX and XACKDEL for one id.
+enum class Deletion : int8_t { kNotFound = -1, kDeleted = 1, kStillReferenced = 2 };
+
+Deletion delete_entry(Stream& stream, EntryId id, ReferencePolicy policy,
+                      const ReferringGroups& groups) {
+  if (policy == ReferencePolicy::kAcked && id > groups.read_by_all) {
+    return Deletion::kStillReferenced;
+  }
+  for (const ConsumerGroup& group : groups.all) {
+    if (policy == ReferencePolicy::kDelete) {
+      group.acknowledge(id);
+    } else if (group.find(id).has_value()) {
+      return Deletion::kStillReferenced;
+    }
+  }
+  return stream.erase(id) ? Deletion::kDeleted : Deletion::kNotFound;
+}
+
+// Runs XDELEX, or XACKDEL if `acknowledging` is not null.
+void delete_entries(Call& call, Stream& stream, const DeletionArguments& arguments,
+                    const ConsumerGroup* acknowledging) {
+  call.reply.array(arguments.ids.size());
+  if (!stream.found() || (acknowledging != nullptr && !acknowledging->found())) {
+    for (size_t left = arguments.ids.size(); left > 0; --left) {
+      call.maybe_yield();
+      call.reply.integer(static_cast<int64_t>(Deletion::kNotFound));
+    }
+    return;
+  }
+  const ReferringGroups groups(call, stream, arguments.policy);
+  const uint64_t count_before = stream.count;
+  for (const std::string_view text : arguments.ids) {
+    call.maybe_yield();
+    const EntryId id = id_of(text);
+    Deletion result = Deletion::kNotFound;
+    if (acknowledging == nullptr) {
+      result = delete_entry(stream, id, arguments.policy, groups);
+    } else if (acknowledging->acknowledge(id)) {
+      // An acknowledged entry counts as deleted even if it had been deleted before.
+      result = std::max(delete_entry(stream, id, arguments.policy, groups), Deletion::kDeleted);
+    }
+    call.reply.integer(static_cast<int64_t>(result));
+  }
+  stream.save_changes();
+  if (stream.count != count_before) {
+    call.notify(KeyspaceEventClass::kStream, "xdel", stream.key());
+  }
+}
+
+void xdelex(Call& call) {
+  Stream stream(call, call[1]);
+  delete_entries(call, stream, read_deletion_arguments(call, 2), nullptr);
+}
+
+void xackdel(Call& call) {
+  call.count_lookups(1);
+  Stream stream(call, call[1]);
+  const ConsumerGroup group(stream, call[2]);
+  delete_entries(call, stream, read_deletion_arguments(call, 3), &group);
 }
 
 void xsetid(Call& call) {
@@ -469,12 +705,16 @@ constexpr Command kXinfoCommands[] = {
 };
 
 constexpr Command kStreamCommands[] = {
-    {"xadd", -5, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
+    {"xadd", -5, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1.with(trim_level),
      "Appends an entry to a stream.", xadd},
-    {"xtrim", -4, kWrite | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
+    {"xtrim", -4, kWrite | kBlind, kOneKey, "stream", "5.0.0", kLevel1.with(trim_level),
      "Removes the oldest entries of a stream.", xtrim},
     {"xdel", -3, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
      "Removes entries from a stream by their IDs.", xdel},
+    {"xdelex", -5, kWrite | kFast | kBlind, kOneKey, "stream", "8.2.0", kLevel2,
+     "Removes entries from a stream, with a policy for those that groups still need.", xdelex},
+    {"xackdel", -6, kWrite | kFast | kBlind, kOneKey, "stream", "8.2.0", kLevel2,
+     "Acknowledges entries for a consumer group, and removes them from the stream.", xackdel},
     {"xsetid", -3, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
      "Sets the last generated ID of a stream.", xsetid},
     {"xlen", 2, kReadFast, kOneKey, "stream", "5.0.0", kLevel1,
@@ -485,7 +725,8 @@ constexpr Command kStreamCommands[] = {
      "Returns the stream entries in a range of IDs, newest first.", xrange<SequenceSide::kLast>},
     {"xread", -4, kReadOnly | kBlocking, kReadStreams, "stream", "5.0.0", kLevel1,
      "Returns the stream entries after the given IDs. Can block until there are any.", xread},
-    {"xreadgroup", -7, kWrite | kBlocking, kReadStreams.using_reserve(), "stream", "5.0.0", kLevel1,
+    {"xreadgroup", -7, kWrite | kBlocking, kReadStreams.using_reserve(), "stream", "5.0.0",
+     kLevel1.with(xreadgroup_level),
      "Reads stream entries as a member of a consumer group. Can block until there are any.", xread},
     {"xack", -4, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
      "Acknowledges entries, which removes them from a consumer group's pending list.", xack},
