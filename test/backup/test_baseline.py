@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Every build opens the data directory, the backup and the archive that the baseline wrote.
 
-An archive in testdata has those files, and what the baseline answered about its data. Record it
-once, when the formats are frozen: run this file with QUORATE_BINARY set to the baseline's server.
+An archive in testdata has those files, and what the baseline answered about its data. Running this
+file with QUORATE_BINARY set to the baseline's server has recorded it. No later build may do that.
 """
 import ast
 import hashlib
@@ -17,24 +17,28 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / folder) for folder in ("support", "redis", "docs")]
 
 import pytest
+import redis
 
-import baseline
 import machine
 from cluster import Cluster
 from test_archive import catch_up
 from test_backup import SHAPES, acquire, http_to, run
-from test_redis_moving import FAR, LIBRARY, assert_same, everything, send
+from test_redis_moving import FAR, LIBRARY, assert_same, connect, everything, send
 
 RECORDED = HERE / "testdata/baseline.tar.xz"
 SETTINGS = {"storage.segment_bytes": "1MiB"}
 SCRIPT = b"return 7"
 YEAR = 365 * 86_400
-
-pytestmark = pytest.mark.skipif(not baseline.EXISTS, reason=baseline.SKIP_REASON)
+PARTS = "early", "late"
 
 
 def write_keys(port, part):
-    commands = [("SCRIPT", "LOAD", SCRIPT), ("FUNCTION", "LOAD", "REPLACE", LIBRARY)]
+    commands = [("SCRIPT", "LOAD", SCRIPT), ("FUNCTION", "LOAD", "REPLACE", LIBRARY),
+                "CONFIG SET notify-keyspace-events Eg", "CONFIG SET maxmemory 1gb",
+                f"SETRANGE {part}large 100000 end", f"APPEND {part}large more",
+                f"ONCE {part} INCR {part}count", f"KV.LIMIT {part} 100 1 1000",
+                ("EVAL", "return redis.call('incr', KEYS[1])", 1, f"{part}count"),
+                ("PFADD", f"{part}dense", *range(3_000))]
     for db, size in (0, 3), (5, 700):  # the compact encodings, and those with rows
         words = [f"element {number}" for number in range(size)]
         numbered = [word for pair in enumerate(words) for word in pair]
@@ -45,53 +49,142 @@ def write_keys(port, part):
             ("PFADD", f"{part}visitors", *words), f"PEXPIREAT {part}list {FAR}",
             *(("XADD", f"{part}stream", f"{n + 1}-0", "f", word) for n, word in enumerate(words)),
             f"XGROUP CREATE {part}stream group 0",
-            f"XREADGROUP GROUP group ada COUNT 2 STREAMS {part}stream >"]
+            f"XREADGROUP GROUP group ada COUNT 2 STREAMS {part}stream >", f"XDEL {part}stream 2-0",
+            f"HPEXPIREAT {part}hash {FAR} FIELDS 1 1", ("SADD", f"{part}numbers", *range(size)),
+            f"COPY {part}list garbage", "BLPOP garbage 0", "DEL garbage"]
     send(port, *commands)
 
 
-def write_services(cluster, http, part):
-    messages = [{"body": f"of a {n}", "key": "a", "headers": {"n": str(n)}} for n in range(3)]
-    grant = {"prefix": f"{part}/", "rights": ["read"]}
-    for method, path, body in [
-            ("POST", "/v1/keyspaces", {"name": part, "keys_max": 100}),
-            ("POST", f"/v1/kv:create_index?keyspace={part}", {"index": "names", "field": "name"}),
-            ("PUT", f"/v1/kv/user?keyspace={part}", {"name": "bob"}),
-            ("PUT", f"/v1/kv/user?keyspace={part}", {"name": "ada"}),
-            ("PUT", f"/v1/queues/{part}", {"deliveries_max": 2}),
-            ("POST", f"/v1/queues/{part}/produce", {"messages": messages}),
-            ("PUT", f"/v1/caches/{part}", {"entries_max": 7}),
-            ("POST", f"/v1/jobs/{part}/submit", {"script": "SELECT 1"}),
-            ("PUT", f"/access/users/{part}", {"password": "correct horse", "grants": [grant]})]:
-        response = http.request(method, path, json=body)
-        assert response.is_success, response.text
-    send(cluster.nodes[1].resp, f"KV.USE {part}", "SELECT 2", "RPUSH list a b")
-    assert run(cluster, "runs", "submit", part, stdin=b"true\n").returncode == 0
+def call(http, request, **body):
+    response = http.request(*request.split(), json=body or None)
+    assert response.is_success, (request, response.text)
+    return response.json()
+
+
+def write_locks(http, part):
+    """Returns the fencing token of the lock that is named after the part."""
+    call(http, f"POST /v1/locks/{part}-pool/acquire", owner="bob", lease="5m", permits=1, limit=3)
+    call(http, f"POST /v1/locks/{part}-file/acquire", owner="bob", mode="shared")
+    call(http, f"POST /v1/locks/{part}-file/acquire", owner=part, lease="5m", wait="5m",
+         background=True)
     return acquire(http, part, "ada").json()["token"]
 
 
-def observe(cluster):
-    """Returns the data that every restore keeps, and the data that a restore keeps only if it
-    installs the images of the groups."""
-    def fields(items, *names):
-        return [[item[name] for name in names] for item in items]
+def write_keyspace(http, part, token):
+    call(http, "POST /v1/keyspaces", name=part, keys_max=100, compress_above=256)
+    call(http, f"POST /v1/kv:create_index?keyspace={part}", index="names", field="name")
+    call(http, f"POST /v1/kv:create_index?keyspace={part}", index="ids", field="id", unique=True)
+    call(http, f"PUT /v1/kv/user?keyspace={part}", name="bob")
+    call(http, f"PUT /v1/kv/user?keyspace={part}&fence={part}={token}", name="ada", id=7)
+    call(http, f"PUT /v1/kv/compressed?keyspace={part}", text="again " * 200)
+    call(http, "POST /v1/keyspaces", name="dropped")
+    call(http, "DELETE /v1/keyspaces/dropped")
+
+
+def write_queues(http, part, token):
+    path = f"/v1/queues/{part}"
+    call(http, f"PUT {path}", deliveries_max=1)
+    call(http, f"POST {path}/produce?fence={part}={token}", messages=[
+        {"body": "long" * 1_000 * n, "key": "a", "headers": {"n": str(n)}, "id": str(n)}
+        for n in range(3)])
+    dead, = call(http, f"POST {path}/consume", limit=1)["messages"]
+    call(http, f"POST {path}/nack", receipts=[dead["receipt"]])
+    call(http, f"POST {path}/append", writer="job", first=1, bodies=["appended"])
+    # The messages of this queue change with time, so they are loaded but not compared.
+    call(http, f"PUT {path}-busy", partitions=2)
+    call(http, f"POST {path}-busy/produce", messages=[
+        {"body": "in flight", "priority": 3}, {"body": "later", "delay": "1h", "ttl": "2h"}])
+    assert call(http, f"POST {path}-busy/consume", lease="5m", wait="5s")["messages"]
+
+
+def write_tasks(http, part):
+    """No worker has the label of the second task, so the run never ends and is never removed."""
+    def take(number):
+        taken = call(http, f"POST /v1/workers/{part}/take", instance=instance, number=number,
+                     limit=1, wait="5s")
+        return taken["tasks"][0]["attempt"]
+
+    instance = call(http, f"PUT /v1/workers/{part}", cpu=1, lease="5m", labels=[part])["instance"]
+    call(http, f"POST /v1/runs/{part}/tasks", suite=part, shared="for all", retries=1, last=True,
+         tasks=[{"name": "flaky", "payload": "a", "labels": [part]},
+                {"name": "waiting", "labels": ["none"]}, {"name": "returned", "labels": [part],
+                                                          "after": [1]}])
+    for number, verdict in (1, "failed"), (2, "passed"):
+        call(http, "POST /v1/attempts/report", results=[
+            {"attempt": take(number), "verdict": verdict, "duration": "1s", "output": verdict}])
+    call(http, "POST /v1/attempts/return", attempts=[take(3)], unfit=True, reason="no compiler")
+
+
+def write_job(http, part):
+    worker = f"/v1/stream-workers/{part}"
+    call(http, f"POST /v1/jobs/{part}/submit", script="SELECT 1")
+    job, = call(http, f"POST {worker}/take", slots=1, lease="5m")["jobs"]
+    for number in 1, 2:
+        call(http, f"POST {worker}/complete", job=part, token=job["token"], number=number,
+             state=f"state {number}", rows=5, sources=[{"name": "orders", "rows": 5}])
+        call(http, f"POST /v1/jobs/{part}/savepoint")
+
+
+def write_services(cluster, http, part):
+    """Writes the kinds of records in docs/formats, and returns a fencing token."""
+    token = write_locks(http, part)
+    write_keyspace(http, part, token)
+    send(cluster.nodes[1].resp, f"KV.USE {part}", "SELECT 2", "RPUSH list a b")
+    write_queues(http, part, token)
+    write_tasks(http, part)
+    write_job(http, part)
+    call(http, f"PUT /v1/caches/{part}-cache", entries_max=7, backing="keyspace")
+    call(http, f"POST /v1/caches/{part}-cache/put", key="page", value="cached")
+    grants = [{"prefix": f"{part}/", "rights": ["read"]}]
+    call(http, f"PUT /access/users/{part}", password="correct horse", grants=grants)
+    call(http, "POST /access/tokens", name=part, grants=grants)
+    return token
+
+
+def fields(items, *names):
+    return [[item[name] for name in names] for item in items]
+
+
+def observe_part(cluster, http, part):
+    def get(path):
+        return call(http, f"GET /v1/{path}")
 
     port = cluster.nodes[1].resp
-    copied, installed = everything(port), {}
-    copied["script"] = send(port, ("EVALSHA", hashlib.sha1(SCRIPT).hexdigest(), 0))
+    items = call(http, f"POST /v1/kv:scan?keyspace={part}", limit=10)["items"]
+    field_ttls = f"HPEXPIRETIME {part}hash FIELDS 2 0 1"
+    return [fields(items, "key", "value"),
+            b"user" in run(cluster, "kv", "find", "names", "ada", "--keyspace", part).stdout,
+            send(port, field_ttls, "SELECT 5", field_ttls),
+            send(port, f"KV.USE {part}", "SELECT 2", "LRANGE list 0 -1"),
+            fields([get(f"keyspaces/{part}")], "keys_max", "compress_above"),
+            *(fields(get(f"queues/{part}/messages?dead={dead}")["messages"],
+                     "id", "key", "body", "headers") for dead in ("false", "true")),
+            get(f"caches/{part}-cache")["entries_max"],
+            call(http, f"POST /v1/caches/{part}-cache/get", key="page")["value"],
+            get(f"jobs/{part}")["script"]]
+
+
+def observe(cluster):
+    """Returns the data that every restore keeps."""
+    port = cluster.nodes[1].resp
+    data = everything(port)
+    data["script"] = send(port, ("EVALSHA", hashlib.sha1(SCRIPT).hexdigest(), 0))
     with http_to(cluster) as http:
-        copied["users"] = fields(http.get("/access/users").json()["users"], "name")
-        for part in "early", "late":
-            items = http.post(f"/v1/kv:scan?keyspace={part}", json={}).json()["items"]
-            found = run(cluster, "kv", "find", "names", "ada", "--keyspace", part).stdout
-            messages = http.get(f"/v1/queues/{part}/messages").json()["messages"]
-            copied[part] = [fields(items, "key", "value"), b"user" in found,
-                            send(port, f"KV.USE {part}", "SELECT 2", "LRANGE list 0 -1"),
-                            http.get(f"/v1/keyspaces/{part}").json()["keys_max"],
-                            fields(messages, "id", "key", "body", "headers"),
-                            http.get(f"/v1/caches/{part}").json()["entries_max"],
-                            http.get(f"/v1/jobs/{part}").json()["script"]]
-            installed[part] = [fields(items, "version"), http.get(f"/v1/runs/{part}").status_code]
-    return copied, installed
+        for kind in "users", "tokens":
+            data[kind] = fields(call(http, f"GET /access/{kind}")[kind], "name")
+        return data | {part: observe_part(cluster, http, part) for part in PARTS}
+
+
+def observe_installed(cluster):
+    """Returns the data that a restore keeps only if it installs the images of the groups."""
+    with http_to(cluster) as http:
+        return {part: [
+            fields(call(http, f"POST /v1/kv:scan?keyspace={part}", limit=10)["items"], "version"),
+            fields(call(http, f"GET /v1/runs/{part}/tasks?details=true&limit=2")["tasks"],
+                   "name", "state"),
+            fields(call(http, f"GET /v1/suites/{part}/tests")["tests"], "name"),
+            *(call(http, f"GET /v1/jobs/{part}/state{query}")["state"]
+              for query in ("", "?savepoint=1"))] for part in PARTS}
 
 
 def record(directory):
@@ -102,12 +195,13 @@ def record(directory):
         node = cluster.nodes[1]
         # The files are years old from the start, so that the test does not change as time passes.
         machine.Machine(node, machine.build(directory)).set_clock_ahead(-3 * YEAR)
-        with http_to(cluster.start()) as http:
-            for part in "early", "late":
+        with http_to(cluster.start()) as http, connect(node.resp).pubsub() as subscriber:
+            for part in PARTS:
+                subscriber.subscribe(part)
                 write_keys(node.resp, part)
                 token = write_services(cluster, http, part)
                 catch_up(cluster, files / "archive")
-        copied, installed = observe(cluster)
+        copied, installed = observe(cluster), observe_installed(cluster)
         node.pause()
         shutil.copytree(node.data, files / "data")  # as a crash would leave it
         node.resume()
@@ -131,9 +225,8 @@ def files(tmp_path):
 
 def assert_has_the_data(cluster, files, is_copied=False):
     copied, installed, token = ast.literal_eval((files / "answers").read_text())
-    seen = observe(cluster)
-    assert_same(seen[0], copied)
-    assert is_copied or seen[1] == installed
+    assert_same(observe(cluster), copied)
+    assert is_copied or observe_installed(cluster) == installed
     with http_to(cluster) as http:
         assert acquire(http, "late", "ada").json()["token"] >= token
 
@@ -141,11 +234,29 @@ def assert_has_the_data(cluster, files, is_copied=False):
 def test_a_node_opens_a_data_directory_of_the_baseline_release(directory, files):
     with Cluster(directory, count=1, settings=SETTINGS, data={1: files / "data"}) as cluster:
         assert_has_the_data(cluster.start(), files)
-        exported = run(cluster, "kv", "export", "--format", "resp")  # without the newer commands
+        port = cluster.nodes[1].resp
+        exported = run(cluster, "kv", "export", "--format", "resp")
         assert exported.returncode == 0 and b"earlyhash" in exported.stdout, exported.stderr
+        with pytest.raises(redis.ResponseError, match="upgrade finalize"):
+            send(port, "DELEX earlytext")
+        count = send(port, "ONCE retried INCR visits")
         assert run(cluster, "cluster", "upgrade", "finalize").returncode == 0
+        assert send(port, "ONCE retried INCR visits") == count
+        assert send(port, "DELEX visits IFEQ 1") == [1]
         cluster.nodes[1].kill()
         assert_has_the_data(cluster.start(), files)
+
+
+def test_an_archive_of_the_baseline_release_continues_across_an_upgrade(directory, files):
+    with Cluster(f"{directory}/old", count=1, settings=SETTINGS, data={1: files / "data"}) as old:
+        assert run(old.start(), "cluster", "upgrade", "finalize").returncode == 0
+        send(old.nodes[1].resp, "MSETEX 1 newer value NX")
+        assert "base:" not in catch_up(old, files / "archive", "--base-every", "36500d")
+    with Cluster(f"{directory}/new", count=1) as new:
+        done = run(new.start(), "restore", str(files / "archive"))
+        assert done.returncode == 0, done
+        assert send(new.nodes[1].resp, "GETDEL newer") == [b"value"]
+        assert_has_the_data(new, files)
 
 
 @SHAPES
@@ -157,6 +268,7 @@ def test_a_backup_of_the_baseline_release_is_restored(directory, files, name, sh
             done = run(cluster, "backup", command, str(files / name))
             assert done.returncode == 0, done
         assert_has_the_data(cluster, files, is_copied=bool(shape))
+        assert send(cluster.nodes[1].resp, "DELEX earlytext") == [1], "the level must not fall"
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Moves three nodes from the baseline release to this build and back, many times, under load and
-with kills. At the end it upgrades them, finalizes the upgrade, and uses a new command. Before
+with kills. At the end it upgrades them, finalizes the upgrade, and uses the new commands. Before
 that, a cluster of both releases executes random Redis commands.
 
 The exit code is 1 if an acknowledged write is lost, if replicas have unequal digests, or if the
@@ -22,10 +22,9 @@ HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis")]
 
-import baseline
 import redis
 from cluster import BINARY, STOP_WITHIN, Cluster
-from redis_random import ONE_GROUP, random_commands, run_all
+from redis_random import ONE_GROUP, parsed, random_commands, run_all
 
 PAUSE_SECONDS_MAX = 2.0
 WRITERS = 3
@@ -33,11 +32,23 @@ WRITERS = 3
 SETTINGS = {"storage.snapshot_log_bytes": "1MiB", "storage.segment_bytes": "1MiB"}
 SCRIPT = "redis.call('zadd', KEYS[1], ARGV[1], ARGV[1]); return redis.call('incr', KEYS[2])"
 FINALIZE = "quorate cluster upgrade finalize"
+# Commands that the baseline lacks. Each has the commands that prepare its key, and its reply.
+A_PENDING_ENTRY = "XADD k 1 f v; XGROUP CREATE k g 0; XREADGROUP GROUP g c STREAMS k >"
+NEW_COMMANDS = {
+    "DELEX k IFEQ v": ("SET k v", 1),
+    "DIGEST k": ("SET k v", b"f7042be43fb80714"),
+    "SET k w IFNE w": ("SET k v", "+OK"),
+    "MSETEX 1 k w XX EX 100": ("SET k v", 1),
+    "BITOP ONE k k": ("SET k v", 1),
+    "XACKDEL k g ACKED IDS 1 1-0": (A_PENDING_ENTRY, [1]),
+    "XDELEX k DELREF IDS 1 1-0": (A_PENDING_ENTRY, [1]),
+    "XTRIM k MAXLEN 0 DELREF": (A_PENDING_ENTRY, 1),
+}
 
 
 def build_baseline():
     """Builds the commit that the file `baseline` names, and returns the path of its server."""
-    commit = baseline.COMMIT
+    commit = (HERE / "baseline").read_text().strip()
     tree = ROOT / "build/baseline" / commit
     server = tree / "build/release/quorate"
     if not server.exists():
@@ -59,6 +70,13 @@ def count_unequal(node):
     metrics = client.get("/metrics").body.decode()
     client.close()
     return int(re.search(r"\nquorate_node_checksum_mismatches_total (\d+)", metrics)[1])
+
+
+def try_new_commands(node):
+    """Returns the reply to each of NEW_COMMANDS."""
+    def last_reply(lines):
+        return parsed(run_all(node.resp, [line.encode().split() for line in lines.split(";")])[-1])
+    return [last_reply(f"DEL k; {setup}; {line}") for line, (setup, _) in NEW_COMMANDS.items()]
 
 
 def in_random_context(words):
@@ -112,8 +130,7 @@ class Writer(threading.Thread):
         client.eval(SCRIPT, 2, self.tag + "zset", self.tag + "count", number)
 
     def use_consumer_group(self, client, number):
-        """The effects of these commands depend on the format level. Only the digests judge them, so
-        some may fail."""
+        """Only the digests judge these commands, so some may fail."""
         key, batch = self.tag + "group", client.pipeline(transaction=False)
         old, consumer = max(number - random.randrange(8), 1), f"c{random.randrange(4)}"
         for command in (f"XGROUP CREATE {key} g 0 MKSTREAM", f"XADD {key} MAXLEN 9 {number} f v",
@@ -175,6 +192,7 @@ class Upgrades:
         """Replaces one node after the other. In between, a node is killed and keeps its release."""
         for node in random.sample(self.nodes, len(self.nodes)):
             self.restart(node, binary, kills=random.random() < 0.5)
+            self.check_new_commands_are_refused()
             if random.random() < 0.3:
                 victim = random.choice(self.nodes)
                 self.restart(victim, victim.binary, kills=True)
@@ -184,15 +202,12 @@ class Upgrades:
                                f"127.0.0.1:{self.nodes[0].http}"], text=True, check=False,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
-    def refusal_of_hexpire(self, node):
-        """Returns the error, or an empty string if the node accepts the command."""
-        try:
-            with connect(node) as client:
-                client.hset("session", "token", 1)
-                assert client.hpexpire("session", 200, "token") == [1]
-                return ""
-        except redis.RedisError as error:
-            return str(error)
+    def check_new_commands_are_refused(self):
+        """An old node lets a new option into the log, where the new replicas must refuse it too."""
+        for node in self.nodes:
+            for reply in map(str, try_new_commands(node)):
+                assert reply.startswith("-ERR"), reply
+                assert (FINALIZE in reply) == (node.binary == self.new), reply
 
     def upgrade_for_good(self):
         first, last = self.nodes[0], self.nodes[-1]
@@ -204,12 +219,12 @@ class Upgrades:
         assert "runs an older release" in self.finalize().stdout
         self.roll(self.new)
         self.cluster.wait(lambda: "" if first.status(30)["upgrade"] == "ready" else "not ready")
-        assert FINALIZE in self.refusal_of_hexpire(first)
         assert (done := self.finalize()).returncode == 0, done.stdout
         for node in self.nodes:
-            self.cluster.wait(lambda node=node: self.refusal_of_hexpire(node))
-        with connect(first) as client:
-            self.cluster.wait(lambda: "it has not expired" if client.exists("session") else "")
+            self.cluster.wait(lambda node=node: "" if node.status(30)["format_level"] > old_level
+                              else "the new level is not active")
+            replies = try_new_commands(node)
+            assert replies == [reply for _, reply in NEW_COMMANDS.values()], replies
         self.check_refused_downgrade(last)
 
     def check_refused_downgrade(self, node):
@@ -258,9 +273,6 @@ def main():
     parser.add_argument("--cycles", type=int, default=30, help="from old to new and back (30)")
     parser.add_argument("--old", type=pathlib.Path, help="a server to use instead of the baseline")
     options = parser.parse_args()
-    if not baseline.EXISTS:
-        print(f"skipped: {baseline.SKIP_REASON}")
-        return 0
     old = (options.old or build_baseline()).resolve()
     compare_releases((old, BINARY, old), options.cycles)
     compare_releases((BINARY, old, BINARY), options.cycles)
