@@ -24,7 +24,7 @@
 // verb that uses no new field. Decoded strings are views of the input bytes.
 //
 // A stored record has no tag, and new fields may only be appended to it. A field that was added
-// after the first release has a Rule::since, and the encoding ends after the last such field that
+// after the format freeze has a Rule::since, and the encoding ends after the last such field that
 // is not zero or empty. So a newer release can read the records of older releases. Old and new
 // releases also write identical bytes, until a command that requires the newer release sets the new
 // field. This keeps the replicas' digests equal during a rolling upgrade. A struct nested in a

@@ -212,7 +212,7 @@ concept DeclaredVerb = requires {
 inline constexpr Verb kSinceFirst = {};
 // Returns the Verb that describes the command or query T. A public operation declares its Verb as
 // T::kVerb. An internal operation needs a Verb only for its version and format levels. So it
-// declares T::kInternal only if it was added or extended after the first release.
+// declares T::kInternal only if it was added or extended after the format freeze.
 template <class T>
 constexpr const Verb& verb_of() {
   if constexpr (DeclaredVerb<T>) {
