@@ -294,6 +294,18 @@ TEST_F(RedisBudgetTest, the_metadata_in_the_record_of_a_key_does_not_affect_a_ch
   }
 }
 
+TEST_F(RedisBudgetTest, a_claim_and_a_trim_do_not_visit_every_pending_entry) {
+  start({});
+  steps_of(times(1'000, "xadd x 1-* f v;"));
+  for (int number = 0; number < 20; ++number) {
+    const std::string group = std::to_string(number);
+    steps_of("xgroup create x " + group + " 0;xreadgroup group " + group +
+             " c claim 0 streams x >");
+  }
+  EXPECT_LT(steps_of("xreadgroup group 0 d claim 0 count 1 streams x >"), 1'000u);
+  EXPECT_LT(steps_of("xtrim x maxlen 0 acked"), 10'000u);
+}
+
 TEST_F(RedisBudgetTest, a_transaction_of_100000_sets_fits_a_tenth_of_the_budget) {
   start({redis::WorkBudget().steps / 10, redis::WorkBudget().memory_bytes / 10});
   const std::string value(64, 'v');

@@ -78,6 +78,8 @@ TEST_F(Backlog, stream_consumers_get_the_entries_that_fit) {
   }
   EXPECT_EQ(letters_of(claim), "qponmlkjihgfed");
   EXPECT_EQ(rig_("xpending x g"), "*4 :17 1-0 1-16 *2 *2 d 3 *2 e 14");
+  EXPECT_EQ(letters_of("xreadgroup group g f claim 0 streams x >"), "abcdefghijklmn");
+  EXPECT_EQ(letters_of("xreadgroup group g f claim 0 streams x >"), "opqabcdefghijk");
 }
 
 }  // namespace

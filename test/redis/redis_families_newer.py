@@ -2,6 +2,7 @@
 """The commands and options that came after Redis 7.0, for redis_random.py. They are compared only
 if the installed Redis has them."""
 from redis_families import WORDS, near, page, pairs
+from redis_families_ordered import LONG_STREAMS, STREAMS, same_info
 
 REDIS_MIN = (8, 8)
 # Quorate quotes at most 128 bytes of an unknown argument in its error, and Redis all of it.
@@ -21,6 +22,41 @@ def each_near(most):
     return lambda ours, theirs: len(*ours) == len(*theirs) and near(most)(*ours, *theirs)
 
 
+def counted_ids(draw_id, most):
+    def draw(chance):
+        count = chance.randint(1, most)
+        return [count, *(draw_id(chance) for _ in range(count))]
+    return draw
+
+
+def same_claims(ours, theirs):
+    """An entry is idle for less than an hour, unless XCLAIM has made it older."""
+    def rounded(reply):
+        match reply:
+            case [bytes(entry), list(values), int(idle), int(deliveries)]:
+                return [entry, values, idle >= 3_600_000, deliveries]
+            case list():
+                return [*map(rounded, reply)]
+        return reply
+    return rounded(ours) == rounded(theirs)
+
+
+POLICY = "( KEEPREF | DELREF | ACKED | ACKED )"
+GROUP_STEPS = [
+    # A group orders the deliveries of one millisecond like Redis only from its first CLAIM on.
+    *[("XGROUP CREATE key group ( 0 | $ ) MKSTREAM ; "
+       "XREADGROUP GROUP =group consumer COUNT 3 STREAMS =key > ; "
+       "XREADGROUP GROUP =group consumer COUNT 2 CLAIM 0 STREAMS =key >", same_claims)] * 2,
+    *[("! XREADGROUP GROUP group consumer [ COUNT count ] CLAIM idle [ NOACK ] "
+       "STREAMS ( key > | key > | key id | key key > ( > | 0 ) )", same_claims)] * 4,
+    "! XREADGROUP GROUP group consumer COUNT count [ NOACK ] STREAMS key ( > | id )",
+    "! XCLAIM key group consumer 0 id ... [ IDLE 7200000 | TIME 1 ] [ FORCE ] JUSTID",
+    "! XAUTOCLAIM key group consumer idle id COUNT 3", "XACK key group id ...",
+    "! XGROUP ( DELCONSUMER key group consumer | DESTROY key 'gg | SETID key group id )",
+    f"XDELEX key [ {POLICY} ] IDS ids", *[f"XACKDEL key group [ {POLICY} ] IDS ids"] * 2,
+    f"XTRIM key ( MAXLEN length | MINID id ) {POLICY}",
+    ("! XINFO STREAM key FULL COUNT 0", same_info),
+]
 POOLS = {**WORDS, "fields": fields(1), "pairs": fields(2), "id": ["1-1", "1-2", "2-0", "3-7"]}
 TIME = "EX seconds | PX millis | EXAT second | PXAT milli"
 CONDITION = "[ NX | XX | GT | LT | GT | LT | 'other ]"
@@ -67,11 +103,24 @@ FAMILIES = {
         *["BITOP ( DIFF | DIFF1 | ANDOR | ONE | 'diff ) key key ..."] * 4, "GET key",
         "! EXPIRE key seconds", "SADD key member", "DEL key",
     ]),
+    "stream_references": ({**STREAMS[0], "ids": counted_ids(STREAMS[0]["id"], 6)}, [
+        *GROUP_STEPS, *["XADD key 1-* 'f 'v ; XADD =key id 'f 'v ; XADD =key new_id ACKED 1"] * 6,
+        f"! XADD key ( {POLICY} | NOMKSTREAM | MAXLEN length | MINID id ) ... new_id 'f 'v",
+        f"( XDELEX key | XACKDEL key group ) ( {POLICY} | IDS ids ) ...",
+        "! ( XREAD CLAIM 0 | XREADGROUP GROUP 'g 'c CLAIM 'x ) STREAMS key >",
+        "! ( DEL key | SET 's1 1 )",
+    ]),
+    "long_stream_references": ({
+        **STREAMS[0], **LONG_STREAMS[0], "id": lambda chance: f"3-{chance.randrange(300)}",
+        "ids": counted_ids(lambda chance: f"3-{chance.randrange(300)}", 40),
+    }, [
+        *GROUP_STEPS, *["XADD key 3-* name word ; XADD key 3-* 'f 1 ; XADD key 3-* 'f 2"] * 8,
+        f"! XADD key {POLICY} MAXLEN length 3-* name word",
+    ]),
     "additions": (POOLS, [
         "SET key value", "! SET key value [ XX ] IFEQ value [ GET | KEEPTTL | EX seconds ]",
         "SET key value ; SET =key 'new IFEQ =value ; GET =key", "DEL key",
         "! ZADD key count member", "( ZRANK | ZREVRANK ) key member [ WITHSCORE ]",
-        # The stream is deleted, because XINFO of a newer Redis has more fields than ours.
         "XADD 'x id 'f 'v ; XADD 'x id 'g 'w ; XDEL 'x id ... ; "
         "XREAD [ COUNT 2 ] STREAMS 'x ( key | 'x ) + ( + | 0 ) ; DEL 'x",
     ]),

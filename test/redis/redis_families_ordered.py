@@ -260,11 +260,16 @@ def timeless(reply):
             for before, each in zip([None, *reply], reply)]
 
 
+# These describe idempotent XADD and XNACK, which Quorate does not have.
+FIELDS_OF_8_8 = (b"idmp-duration", b"idmp-maxsize", b"pids-tracked", b"iids-tracked", b"iids-added",
+                 b"iids-duplicates", b"nacked-count")
+
+
 def without_fields_of_7_4(reply):
     """Drops the fields that Redis 7.0 lacks or miscounts. redis_families_7_4.py compares them."""
     if not isinstance(reply, list):
         return reply
-    names = (b"inactive", b"active-time", b"entries-read", b"lag")
+    names = (b"inactive", b"active-time", b"entries-read", b"lag", *FIELDS_OF_8_8)
     return [without_fields_of_7_4(each) for before, each in zip([None, *reply], reply)
             if before not in names and each not in names]
 

@@ -11,6 +11,7 @@ import redis.cluster
 from dogpile.cache import make_region
 
 from cluster import STEADY, Cluster
+from redis_random import parsed, run_all
 
 
 @pytest.fixture(scope="module")
@@ -37,6 +38,15 @@ def test_a_pipeline_of_redis_py_is_one_transaction(port):
     assert client.mget([f"key:{n}" for n in range(100)]) == [str(n) for n in range(100)]
     assert client.exists("user:1", "cart:9", "none") == 2
     assert client.rename("user:1", "somebody") and client.delete("somebody", "cart:9") == 2
+
+
+def test_a_blocked_consumer_claims_an_entry_once_it_is_idle_enough(port):
+    *_, reply = run_all(port, [line.split() for line in (
+        b"XGROUP CREATE jobs g 0 MKSTREAM", b"XADD jobs 1-1 f v",
+        b"XREADGROUP GROUP g crashed CLAIM 300 STREAMS jobs >",
+        b"XREADGROUP GROUP g rescuer CLAIM 300 BLOCK 0 STREAMS jobs >")])
+    [[_, [[entry, _, idle, deliveries]]]] = parsed(reply)
+    assert (entry, deliveries) == (b"1-1", 1) and idle >= 300
 
 
 def test_xreadgroup_and_flushall_need_few_log_entries(shared, port):

@@ -165,6 +165,14 @@ def test_at_maxmemory_pops_succeed_and_other_writes_are_refused_as_in_redis(dire
             assert isinstance(reply_to(ours, *line.split()), bytes), line
         assert reply_to(ours, "EVAL", "redis.call('rpoplpush', 'waiting', 'active')" + ADD, 0) == 1
 
+        # Redis 7.0 does not have these.
+        assert reply_to(ours, *"XCLAIM stream workers me 0 1-1 FORCE JUSTID".split()) == [b"1-1"]
+        claimed = reply_to(ours, *"XREADGROUP GROUP workers you CLAIM 0 STREAMS stream >".split())
+        assert "1-1" in str(claimed)
+        assert reply_to(ours, *"XDELEX stream ACKED IDS 1 1-1".split()) == [2]
+        assert reply_to(ours, *"XACKDEL stream workers IDS 1 1-1".split()) == [1]
+        assert reply_to(ours, *"XTRIM events MAXLEN 0 DELREF".split()) > 0
+
 
 def test_allow_oom_scripts_fail_once_the_memory_reserve_is_used_up(directory):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:

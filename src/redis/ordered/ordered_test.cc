@@ -302,6 +302,91 @@ TEST(Ordered, an_approximate_trim_is_exact_up_to_its_limit) {
   EXPECT_EQ(rig("xtrim s maxlen ~ 2"), ":5");
 }
 
+// Adds the entries 1-0, 1-1 and so on to the stream `s`, and delivers them to the consumer `c`.
+void add_pending(Harness& rig, const std::string& group, int count) {
+  rig("xgroup create s " + group + " 0 mkstream");
+  rig.run({"eval", "for i = 1, ARGV[1] do redis.call('xadd', 's', '1-*', 'f', 'v') end", "0",
+           std::to_string(count)});
+  ASSERT_TRUE(rig("xreadgroup group " + group + " c streams s >").starts_with("*1 "));
+}
+
+TEST(Ordered, the_new_stream_options_are_unknown_at_level_1) {
+  Harness rig;
+  rig.level = 1;
+  EXPECT_EQ(rig("xtrim s maxlen 0 acked"), "-ERR syntax error");
+  EXPECT_EQ(rig("xread claim 0 streams s 0"), "-ERR syntax error");
+  EXPECT_EQ(rig("xreadgroup group g c claim 0 streams s >"), "-ERR syntax error");
+  EXPECT_TRUE(rig("xadd s keepref * f v").starts_with("-ERR Invalid stream ID"));
+
+  const auto level_of = [](const std::vector<std::string_view>& words) {
+    return find_command(words[0])->level.of(words);
+  };
+  EXPECT_EQ(level_of({"xadd", "s", "nomkstream", "minid", "~", "1", "acked", "*", "f", "v"}), 2);
+  EXPECT_EQ(level_of({"xadd", "acked", "maxlen", "1", "*", "acked", "delref"}), 1);
+  EXPECT_EQ(level_of({"xreadgroup", "group", "g", "c", "claim", "0", "streams", "s", ">"}), 2);
+  EXPECT_EQ(level_of({"xreadgroup", "group", "claim", "claim", "streams", "claim", ">"}), 1);
+}
+
+TEST(Ordered, claim_sees_the_commands_of_level_1_before_and_after_it) {
+  Harness rig;
+  rig.level = 1;
+  add_pending(rig, "g", 3);
+  rig("xclaim s g c 0 1-2 idle 70 justid");
+  rig.level = 2;
+  EXPECT_EQ(rig("xreadgroup group g d claim 70 streams s >"), "*1 *2 s *1 *4 1-2 *2 f v :70 :1");
+  rig.level = 1;
+  rig("xack s g 1-0");
+  rig("xclaim s g c 0 1-1");
+  rig.level = 2;
+  EXPECT_EQ(rig("xreadgroup group g d claim 0 streams s >"),
+            "*1 *2 s *2 *4 1-2 *2 f v :0 :2 *4 1-1 *2 f v :0 :2");
+}
+
+TEST(Ordered, a_blocked_claim_is_retried_when_the_first_entry_of_any_stream_is_idle_enough) {
+  Harness rig;
+  add_pending(rig, "g", 1);
+  rig("copy s t");
+  rig("xclaim s g c 0 1-0 idle 30");
+  const std::string claim = "xreadgroup group g c claim 100 block 0 streams s t > >";
+  rig(claim);
+  EXPECT_EQ(rig.last.retry_millis, 70u);
+  const uint64_t digest = rig.leader.digest();
+  rig(claim);
+  EXPECT_EQ(rig.leader.digest(), digest) << "polling must not write";
+  rig("xack s g 1-0");
+  rig("xdel t 1-0");
+  rig.now = rig.now + Duration::millis(100);
+  rig(claim);
+  EXPECT_EQ(rig.last.retry_millis, 0u);
+}
+
+TEST(Ordered, the_idle_index_is_freed_with_its_group) {
+  const auto usage_after = [](std::string_view command) {
+    Harness rig;
+    add_pending(rig, "g", 9);
+    rig(command);
+    rig("xgroup destroy s g");
+    return rig("memory usage s");
+  };
+  EXPECT_EQ(usage_after("xreadgroup group g d claim 0 streams s >"), usage_after("xlen s"));
+}
+
+// The long name makes each row expensive, so that a small backlog needs several calls.
+TEST(Ordered, claim_skips_a_backlog_of_deleted_entries_in_parts) {
+  const std::string group(4096, 'g');
+  Harness rig;
+  rig.checks_invariants = false;
+  add_pending(rig, group, 16'000);
+  rig("xtrim s minid 1-15999");
+  const std::string claim = "xreadgroup group " + group + " d claim 0 block 0 streams s >";
+  int calls = 1;
+  for (; calls < 10 && !rig(claim).ends_with("1-15999 *2 f v :0 :1"); ++calls) {
+    EXPECT_EQ(rig.last.retry_millis, 1u);
+  }
+  EXPECT_GT(calls, 1);
+  EXPECT_LT(calls, 10);
+}
+
 TEST(Ordered, a_name_that_is_too_long_is_refused) {
   Harness rig;
   EXPECT_TRUE(
