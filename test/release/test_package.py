@@ -195,7 +195,7 @@ def test_a_wheel_built_in_the_tree_leaves_nothing_untracked(tmp_path):
 
 @pytest.mark.soak
 def test_the_source_archive_contains_the_build_files(packages):
-    archive, = (path for path in packages.glob("quorate-*.tar.gz") if "-linux-" not in path.name)
+    archive, = (path for path in packages.glob("quorate-*.tar.gz") if path.name.count("-") == 1)
     with tarfile.open(archive) as sources:
         assert archive.name.replace(".tar.gz", "/CMakeLists.txt") in sources.getnames()
 
