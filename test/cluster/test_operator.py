@@ -16,7 +16,7 @@ import urllib.request
 import pytest
 import redis
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, IS_SANITIZED, Cluster
 from locking import quorate
 
 VALUES = 48
@@ -149,8 +149,9 @@ def test_at_the_limit_a_value_may_shrink_and_freed_memory_returns_to_the_system(
         assert client.set("{0}0", "shorter")
         less = metric(node, "quorate_process_resident_bytes") - (64 << 20)
         client.flushall()
-        cluster.wait(lambda: "" if metric(node, "quorate_process_resident_bytes") < less
-                     else "the process has kept its memory")
+        if not IS_SANITIZED:  # a sanitizer replaces jemalloc
+            cluster.wait(lambda: "" if metric(node, "quorate_process_resident_bytes") < less
+                         else "the process has kept its memory")
 
 
 def test_writers_are_slowed_down_when_snapshots_fall_behind(directory):
