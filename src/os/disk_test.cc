@@ -222,6 +222,13 @@ TEST_P(DiskTest, a_full_file_system_is_resource_exhausted) {
 }
 
 TEST_P(DiskTest, without_free_descriptors_only_opening_fails) {
+  // UBSan needs a pipe when it first checks a dynamic type, so another disk shows it the types.
+  bool has_ended = false;
+  disk_->rename_durably("missing", "other", [&](const Status&) { has_ended = true; });
+  turn_until([&] { return has_ended; });
+  disk_.reset();
+  disk_ = open_disk(root_);
+
   ASSERT_TRUE(disk_->make_directory("wal").ok());
   const std::unique_ptr<env::File> file = open_file("wal/old");
   rlimit before{};
