@@ -116,6 +116,8 @@ TEST_F(RedisBudgetTest, a_command_that_exceeds_its_step_budget_is_undone) {
   expect_refusal("work", "sort s alpha" + times(100, " get #") + " store d");
   expect_refusal("work", "lcs text text len");
   expect_refusal("work", "bitop xor d" + times(1'000, " text"));
+  expect_refusal("work", "bitop diff d" + times(1'000, " text"), {.level = 2});
+  expect_refusal("work", "bitop one d" + times(1'000, " text"), {.level = 2});
   expect_refusal("work", "pfmerge merged" + times(1'000, " sketch"));
   expect_refusal("work", "rpush l" + times(30'000, " x"));
   expect_refusal("work", "keys *" + times(4'000, "?") + times(3, ";keys *" + times(4'000, "?")),
@@ -241,6 +243,17 @@ TEST_F(RedisBudgetTest, optimized_commands_are_charged_a_fixed_number_of_work_st
   }
 }
 
+TEST_F(RedisBudgetTest, a_digest_is_charged_by_the_size_of_the_stored_value) {
+  start(kSteps);
+  run("set small v;setrange large 1000000 x");
+  const kv::RedisBatch transaction{.kind = kAtomic, .level = 2};
+  EXPECT_TRUE(run(times(100, "digest small;"), transaction).starts_with("$16"));
+  for (const char* const command : {"digest large;", "delex large ifdeq 0123456789abcdef;",
+                                    "set large v ifdeq 0123456789abcdef;"}) {
+    expect_refusal("work", times(100, command), transaction);
+  }
+}
+
 TEST_F(RedisBudgetTest, common_writes_cost_the_same_fixed_steps_alone_and_in_a_batch) {
   const std::pair<std::string, uint64_t> charges[] = {{"set k " + times(64, "v"), 4799},
                                                       {"set k v ex 100", 4400},
@@ -279,6 +292,18 @@ TEST_F(RedisBudgetTest, the_metadata_in_the_record_of_a_key_does_not_affect_a_ch
     run("set a " + times(size, "v") + ";set b " + times(size, "v") + " ex 100");
     EXPECT_EQ(steps_of("del a"), steps_of("del b")) << size;
   }
+}
+
+TEST_F(RedisBudgetTest, a_claim_and_a_trim_do_not_visit_every_pending_entry) {
+  start({});
+  steps_of(times(1'000, "xadd x 1-* f v;"));
+  for (int number = 0; number < 20; ++number) {
+    const std::string group = std::to_string(number);
+    steps_of("xgroup create x " + group + " 0;xreadgroup group " + group +
+             " c claim 0 streams x >");
+  }
+  EXPECT_LT(steps_of("xreadgroup group 0 d claim 0 count 1 streams x >"), 1'000u);
+  EXPECT_LT(steps_of("xtrim x maxlen 0 acked"), 10'000u);
 }
 
 TEST_F(RedisBudgetTest, a_transaction_of_100000_sets_fits_a_tenth_of_the_budget) {
