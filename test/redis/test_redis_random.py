@@ -165,6 +165,8 @@ def ports_8_8(ports, tmp_path_factory):
     if not shutil.which("micromamba"):
         pytest.skip("Redis 8.8 cannot be fetched without micromamba")
     with real_redis(tmp_path_factory.mktemp("redis"), redis_8_8()) as port:
+        # Otherwise the result of MAXLEN with ACKED depends on where Redis's blocks of entries end.
+        connect(port).config_set("stream-node-max-entries", 1)
         yield ports[0], port
 
 
