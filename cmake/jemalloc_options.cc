@@ -1,6 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Makes jemalloc return freed pages to the system within a second instead of ten. The environment
-// variable MALLOC_CONF can override this.
+// The options of jemalloc that differ from its defaults.
 extern "C" {
+// Freed pages return to the system within a second instead of ten. The environment variable
+// MALLOC_CONF can override this.
 const char* malloc_conf = "dirty_decay_ms:1000";
+
+// The option cache_oblivious adds a page to each large block, which is 6 % of a Slab's chunk.
+// jemalloc 5.3.0 documents it but cannot parse it, so the linker replaces its variable by this one.
+bool jemalloc_cache_oblivious = false;
 }

@@ -26,7 +26,8 @@ add_library(jemalloc INTERFACE)
 if(NOT QUORATE_SANITIZE)
   add_library(jemalloc_options OBJECT EXCLUDE_FROM_ALL cmake/jemalloc_options.cc)
   target_sources(jemalloc INTERFACE $<TARGET_OBJECTS:jemalloc_options>)
-  target_link_libraries(jemalloc INTERFACE -l:libjemalloc_pic.a)
+  target_link_libraries(jemalloc INTERFACE -l:libjemalloc_pic.a
+                        -Wl,--defsym=je_opt_cache_oblivious=jemalloc_cache_oblivious)
 endif()
 
 set(QUORATE_DUCKDB "" CACHE PATH "where DuckDB is; without it, the stream engine is not built")

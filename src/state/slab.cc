@@ -16,8 +16,6 @@ constexpr size_t kFineWidth = 11;       // std::bit_width(kFineBytesMax)
 constexpr size_t kFineClasses = kFineBytesMax / 8;
 constexpr size_t kStepsPerDoubling = 16;
 constexpr size_t kLargeRounding = 1024;
-// Without this, jemalloc starts each chunk at a random offset, so that it occupies one more page.
-constexpr std::align_val_t kChunkAlignment{4096};
 
 }  // namespace
 
@@ -153,7 +151,7 @@ uint32_t Slab::chunk_with_room(uint16_t size_class) {
   const size_t bytes = number < narrow_chunks_
                            ? kChunkBytes
                            : std::min(block_bytes << kBlockBits, kWideChunkBytesMax);
-  chunks_[number] = {.base = static_cast<char*>(::operator new(bytes, kChunkAlignment)),
+  chunks_[number] = {.base = static_cast<char*>(::operator new(bytes)),
                      .size_class = size_class,
                      .block_bytes = static_cast<uint16_t>(block_bytes),
                      .bytes = static_cast<uint32_t>(bytes)};
@@ -190,7 +188,7 @@ void Slab::unlink(uint32_t number) {
 
 void Slab::release(uint32_t number) {
   unlink(number);
-  ::operator delete(chunks_[number].base, kChunkAlignment);
+  ::operator delete(chunks_[number].base);
   chunk_bytes_ -= chunks_[number].bytes;
   chunks_[number] = Chunk{};
   free_numbers_.push_back(number);
@@ -273,7 +271,7 @@ void Slab::clear() {
     if (chunk.base != nullptr && chunk.size_class == kLargeClass) {
       free_large_blocks(chunk);
     }
-    ::operator delete(chunk.base, kChunkAlignment);
+    ::operator delete(chunk.base);
   }
   chunks_.clear();
   free_numbers_.clear();
