@@ -35,7 +35,8 @@ PARTS = "early", "late"
 def write_keys(port, part):
     commands = [("SCRIPT", "LOAD", SCRIPT), ("FUNCTION", "LOAD", "REPLACE", LIBRARY),
                 "CONFIG SET notify-keyspace-events Eg", "CONFIG SET maxmemory 1gb",
-                f"SETRANGE {part}large 100000 end", f"APPEND {part}large more",
+                f"SETRANGE {part}large 10000 end", f"APPEND {part}large more",
+                *(f"SET {part}renewed v PXAT {FAR + later}" for later in range(3)),
                 f"ONCE {part} INCR {part}count", f"KV.LIMIT {part} 100 1 1000",
                 ("EVAL", "return redis.call('incr', KEYS[1])", 1, f"{part}count"),
                 ("PFADD", f"{part}dense", *range(3_000))]
@@ -51,7 +52,7 @@ def write_keys(port, part):
             f"XGROUP CREATE {part}stream group 0",
             f"XREADGROUP GROUP group ada COUNT 2 STREAMS {part}stream >", f"XDEL {part}stream 2-0",
             f"HPEXPIREAT {part}hash {FAR} FIELDS 1 1", ("SADD", f"{part}numbers", *range(size)),
-            f"COPY {part}list garbage", "BLPOP garbage 0", "DEL garbage"]
+            ("RPUSH", "garbage", *words), "BLPOP garbage 1", "DEL garbage"]
     send(port, *commands)
 
 
@@ -89,12 +90,12 @@ def write_queues(http, part, token):
         for n in range(3)])
     dead, = call(http, f"POST {path}/consume", limit=1)["messages"]
     call(http, f"POST {path}/nack", receipts=[dead["receipt"]])
-    call(http, f"POST {path}/append", writer="job", first=1, bodies=["appended"])
     # The messages of this queue change with time, so they are loaded but not compared.
     call(http, f"PUT {path}-busy", partitions=2)
     call(http, f"POST {path}-busy/produce", messages=[
         {"body": "in flight", "priority": 3}, {"body": "later", "delay": "1h", "ttl": "2h"}])
     assert call(http, f"POST {path}-busy/consume", lease="5m", wait="5s")["messages"]
+    call(http, f"POST {path}-busy/append", writer="job", first=1, bodies=["appended"])
 
 
 def write_tasks(http, part):
@@ -181,10 +182,11 @@ def observe_installed(cluster):
         return {part: [
             fields(call(http, f"POST /v1/kv:scan?keyspace={part}", limit=10)["items"], "version"),
             fields(call(http, f"GET /v1/runs/{part}/tasks?details=true&limit=2")["tasks"],
-                   "name", "state"),
+                   "name", "state", "verdict"),
             fields(call(http, f"GET /v1/suites/{part}/tests")["tests"], "name"),
-            *(call(http, f"GET /v1/jobs/{part}/state{query}")["state"]
-              for query in ("", "?savepoint=1"))] for part in PARTS}
+            *(call(http, f"GET /v1/jobs/{part}/state?savepoint={number}")["state"]
+              for number in (0, *call(http, f"GET /v1/jobs/{part}")["savepoints"]))]
+            for part in PARTS}
 
 
 def record(directory):
@@ -204,6 +206,7 @@ def record(directory):
         copied, installed = observe(cluster), observe_installed(cluster)
         node.pause()
         shutil.copytree(node.data, files / "data")  # as a crash would leave it
+        (files / "data/clock").unlink()  # it is valid only until this machine reboots
         node.resume()
         assert run(cluster, "backup", str(files / "all.qb")).returncode == 0
     (files / "answers").write_text(pprint.pformat((copied, installed, token)))
