@@ -91,9 +91,10 @@ class RedisBudgetTest : public ::testing::Test {
     leader->check_invariants();
   }
 
-  uint64_t steps_of(const std::string& text) {
+  uint64_t steps_of(const std::string& text, uint8_t level = 1) {
     const uint64_t before = leader->steps();
-    EXPECT_FALSE(run(text, {.kind = kAtomic}).starts_with('-')) << text.substr(0, 60);
+    EXPECT_FALSE(run(text, {.kind = kAtomic, .level = level}).starts_with('-'))
+        << text.substr(0, 60);
     return leader->steps() - before;
   }
 
@@ -299,11 +300,11 @@ TEST_F(RedisBudgetTest, a_claim_and_a_trim_do_not_visit_every_pending_entry) {
   steps_of(times(1'000, "xadd x 1-* f v;"));
   for (int number = 0; number < 20; ++number) {
     const std::string group = std::to_string(number);
-    steps_of("xgroup create x " + group + " 0;xreadgroup group " + group +
-             " c claim 0 streams x >");
+    steps_of("xgroup create x " + group + " 0;xreadgroup group " + group + " c claim 0 streams x >",
+             2);
   }
-  EXPECT_LT(steps_of("xreadgroup group 0 d claim 0 count 1 streams x >"), 1'000u);
-  EXPECT_LT(steps_of("xtrim x maxlen 0 acked"), 10'000u);
+  EXPECT_LT(steps_of("xreadgroup group 0 d claim 0 count 1 streams x >", 2), 1'000u);
+  EXPECT_LT(steps_of("xtrim x maxlen 0 acked", 2), 10'000u);
 }
 
 TEST_F(RedisBudgetTest, a_transaction_of_100000_sets_fits_a_tenth_of_the_budget) {
