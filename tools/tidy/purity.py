@@ -10,7 +10,7 @@ BANNED_HEADERS = {
     "ostream", "fstream", "filesystem",
 }
 # KeyedHash reads its secret from the kernel. The simulator's runs are repeatable all the same,
-# which shows that nothing depends on the secret. The results of XXH3 are fixed by its specification.
+# which shows that nothing depends on the secret. XXH3 gives the same hash on every machine.
 ALLOWED_INCLUDES = {("src/base/hash.cc", "unistd.h"), ("src/redis/plain/strings.cc", "xxhash.h")}
 SYSTEM_INCLUDE = re.compile(r"^[ \t]*#[ \t]*include[ \t]*<([^>]+)>", re.MULTILINE)
 BANNED_CODE = [
