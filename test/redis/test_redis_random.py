@@ -172,7 +172,8 @@ def ports_8_8(ports, tmp_path_factory):
 
 @pytest.mark.parametrize("family", NEWER)
 def test_the_commands_after_redis_7_0_agree_with_a_current_redis(ports_8_8, family, rounds):
-    Comparison(ports_8_8, random.getrandbits(32), [family]).run(rounds(50_000, 2_000))
+    seed = rounds(random.getrandbits(32), 1)
+    Comparison(ports_8_8, seed, [family]).run(rounds(50_000, 2_000))
 
 
 def test_the_metadata_of_newer_commands_matches_a_current_redis(ports_7_4, ports_8_8):
