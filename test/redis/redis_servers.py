@@ -42,16 +42,18 @@ def wait(is_done, what, within=120):
 class Nodes(Cluster):
     name = "Quorate"
 
-    def __init__(self, directory, settings=STEADY, first_port=None):
+    def __init__(self, directory, settings=STEADY, first_port=None, network=None):
         self.first_port = first_port
         super().__init__(pathlib.Path(directory) / "cluster", 3,
-                         {**SETTINGS, **WITH_SENTINEL, **settings})
+                         {**SETTINGS, **WITH_SENTINEL, **settings}, network)
         self.servers = list(self.nodes.values())
         self.ports = [node.resp for node in self.servers]
         self.sentinels = [node.sentinel for node in self.servers]
 
     def _make(self, number, data=None):
         node = super()._make(number, data)
+        if self.network:
+            node.client_host = node.host
         if number == 1 and self.first_port:
             node.resp = self.first_port
         return node
@@ -72,10 +74,10 @@ def private(path, text):
 class RootClient(Client):
     """Uses TLS and the root token."""
 
-    def __init__(self, port, authority, timeout=5.0):
+    def __init__(self, port, authority, timeout=5.0, host="127.0.0.1"):
         context = ssl.create_default_context(cafile=authority)
-        super().__init__(port, timeout, lambda *address: context.wrap_socket(
-            socket.create_connection(*address), server_hostname="localhost"))
+        super().__init__(port, timeout, lambda _, seconds: context.wrap_socket(
+            socket.create_connection((host, port), seconds), server_hostname="localhost"))
 
     def call(self, method, path, body=None, headers=None):
         return super().call(method, path, body,
@@ -83,17 +85,20 @@ class RootClient(Client):
 
 
 class BalancedNodes(Nodes):
-    """Three nodes with TLS and access control, behind the HAProxy configuration of deploy/."""
+    """Three nodes with TLS and access control, behind the HAProxy configuration of deploy/. With
+    a `network`, the caller must be inside its fourth namespace."""
 
-    def __init__(self, directory, declarations):
+    def __init__(self, directory, declarations, settings=STEADY, network=None):
         certificates = directory / "certs"
         for number in "123":
-            subprocess.run([BINARY, "certs", "node", number, "--hosts", "localhost,127.0.0.1",
+            hosts = "localhost,127.0.0.1" + (f",{network.host(number)}" if network else "")
+            subprocess.run([BINARY, "certs", "node", number, "--hosts", hosts,
                             "--dir", certificates], check=True, capture_output=True)
         super().__init__(directory, {
-            **STEADY, "tls.directory": str(certificates), "access.control": True,
+            **settings, "tls.directory": str(certificates), "access.control": True,
             "access.root_token_file": private(directory / "root.token", ROOT_TOKEN),
-            "declarations": private(directory / "declarations.conf", declarations)})
+            "declarations": private(directory / "declarations.conf", declarations)},
+            network=network)
         self.authority, self.port = str(certificates / "ca.pem"), free_port()
         replacements = {"/etc/haproxy/quorate-ca.pem": self.authority,
                         "maxconn 8000": "maxconn 400",  # for the usual limit of 1,024 descriptors
@@ -101,15 +106,16 @@ class BalancedNodes(Nodes):
                         "bind :7001": f"bind 127.0.0.1:{self.port}",
                         "bind :8001": f"bind 127.0.0.1:{free_port()}"}
         for node in self.servers:
-            node.client = functools.partial(RootClient, node.http, self.authority)
-            replacements[f"db{node.number}:7001"] = f"127.0.0.1:{node.resp}"
-            replacements[f"db{node.number}:8001"] = f"127.0.0.1:{node.http}"
+            node.client = functools.partial(RootClient, node.http, self.authority,
+                                            host=node.client_host)
+            replacements[f"db{node.number}:7001"] = f"{node.client_host}:{node.resp}"
+            replacements[f"db{node.number}:8001"] = f"{node.client_host}:{node.http}"
         text = HAPROXY_FILE.read_text()
         for old, new in replacements.items():
             text = text.replace(old, new)
         (self.directory / "haproxy.cfg").write_text(text)
 
-    def __enter__(self):
+    def start(self):
         for node in self.servers:
             node.start()
         wait(lambda: all("declared" in node.log_text() for node in self.servers), "no users", 300)

@@ -67,6 +67,7 @@ class Node:
         self.data = pathlib.Path(data) if data else self.directory / "data"
         self.log = self.directory / "log"
         self.http, self.raft, self.resp = free_port(), free_port(), free_port()
+        self.client_host = "127.0.0.1"  # where the HTTP and Redis ports listen
         self.binary = BINARY  # for the next start
         self.sentinel = free_port()  # used only if a setting of that section is given
         self.environment = {}  # added to the test's environment
@@ -76,14 +77,14 @@ class Node:
 
     @property
     def address(self):
-        return f"{self.number}={self.host}:{self.raft},http=127.0.0.1:{self.http}"
+        return f"{self.number}={self.host}:{self.raft},http={self.client_host}:{self.http}"
 
     def configure(self, cluster, settings):
         """Writes the configuration file. `cluster` has the settings that create or join a
         cluster."""
         sections = {"": {"node": self.number, "data": str(self.data)},
-                    "http": {"listen": f"127.0.0.1:{self.http}"},
-                    "resp": {"listen": f"127.0.0.1:{self.resp}"},
+                    "http": {"listen": f"{self.client_host}:{self.http}"},
+                    "resp": {"listen": f"{self.client_host}:{self.resp}"},
                     "raft": {"listen": f"{self.host}:{self.raft}"}, "cluster": cluster}
         for name, value in {**SETTINGS, **settings}.items():
             section, _, key = name.rpartition(".")

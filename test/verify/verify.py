@@ -100,8 +100,13 @@ def make_plans(missing):
     return tested, controls
 
 
-def describe_run(arguments, missing):
+def describe_machine():
     model = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
+    return (f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}, "
+            f"Linux {platform.release()}")
+
+
+def describe_run(arguments, missing):
     commit = arguments.commit or output_of("git", "-C", ROOT, "describe", "--always", "--dirty",
                                            "--exclude=*")
     digest = hashlib.sha256(pathlib.Path(BINARY).read_bytes()).hexdigest()
@@ -109,8 +114,7 @@ def describe_run(arguments, missing):
             "date": time.strftime("%Y-%m-%d", time.gmtime()), "missing": missing,
             "server": f"{output_of(BINARY, 'version')}, commit {commit or 'unknown'}, "
                       f"SHA-256 {digest[:16]}",
-            "machine": f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}, "
-                       f"Linux {platform.release()}"}
+            "machine": describe_machine()}
 
 
 def collect(plan, directory, run):

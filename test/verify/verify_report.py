@@ -2,7 +2,6 @@
 """Writes the report of ./dev verify, and its plot, from the results of all sessions."""
 import collections
 import itertools
-import re
 
 UNSYNCED = "storage.sync = never"
 OMISSIONS = {"ext4": "power cuts on ext4", "xfs": "power cuts on XFS",
@@ -37,6 +36,21 @@ def table(head, rows):
     def line(cells):
         return "| " + " | ".join(f"{c:,}" if isinstance(c, int) else c for c in cells) + " |\n"
     return line(head) + "|---" * len(head) + "|\n" + "".join(map(line, rows))
+
+
+def replace_section(page, begin, text):
+    """Replaces the text between the marker `begin` and the next END."""
+    before, rest = page.read_text().split(begin)
+    page.write_text(before + begin + text + rest[rest.index(END):])
+
+
+def new_figure(width, height):
+    # The gate tests the reports without their plots, and does not install matplotlib.
+    import matplotlib
+    from matplotlib.figure import Figure
+    matplotlib.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "verify",
+                                "axes.spines.top": False, "axes.spines.right": False})
+    return Figure(figsize=(width, height), layout="constrained")
 
 
 class Totals:
@@ -104,10 +118,7 @@ class Report:
 
     def publish(self, docs):
         self.plot(docs / "images/verify.svg")
-        page = docs / "verify.md"
-        page.write_text(re.sub(f"{re.escape(BEGIN)}.*{re.escape(END)}",
-                               lambda _: BEGIN + self.text("images/verify.svg") + END,
-                               page.read_text(), flags=re.DOTALL))
+        replace_section(docs / "verify.md", BEGIN, self.text("images/verify.svg"))
 
     def text(self, image):
         return "\n".join([self.verdict() + "\n", self._conditions(), self._overview(),
@@ -158,12 +169,7 @@ class Report:
                       for workload, about in WORKLOADS.items()])
 
     def plot(self, path):
-        # The gate tests the rest of this module, and does not install matplotlib.
-        import matplotlib
-        from matplotlib.figure import Figure
-        matplotlib.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "verify",
-                                    "axes.spines.top": False, "axes.spines.right": False})
-        figure = Figure(figsize=(11, 4.2), layout="constrained")
+        figure = new_figure(11, 4.2)
         losses, times = figure.subplots(1, 2)
         controls = {f"control: {name}": totals for name, totals in self.controls.items()}
         for name, totals in {"Quorate": self.total, **controls}.items():

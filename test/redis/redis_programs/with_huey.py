@@ -1,4 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
+import os
 import time
 
 from huey import RedisHuey
@@ -6,7 +7,8 @@ from huey.exceptions import TaskException
 
 import jobs
 
-huey = RedisHuey(connection_pool=jobs.connect().connection_pool, results=not jobs.SENTINELS,
+keeps_results = not (jobs.SENTINELS or os.environ.get("NO_RESULTS"))
+huey = RedisHuey(connection_pool=jobs.connect().connection_pool, results=keeps_results,
                  store_intermediate_errors=False)
 run = huey.task(retries=1)(jobs.run)
 
