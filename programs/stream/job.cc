@@ -1092,8 +1092,13 @@ constexpr auto kRound = std::chrono::milliseconds(20);
 constexpr uint64_t kRowsAheadMax = 1'000'000;
 
 // Returns the lowest watermark of all readers. Idle readers are ignored. If all are idle, the
-// highest watermark is returned.
-Time time_of(const std::vector<ReaderOutput>& partials, const std::string& table) {
+// highest watermark is returned. When such a pause ends, the other readers are about to get rows
+// too, so they count for another idle timeout. `pause_end` keeps that time between calls.
+Time time_of(const std::vector<ReaderOutput>& partials, const std::string& table,
+             std::chrono::steady_clock::time_point& pause_end) {
+  const auto now = std::chrono::steady_clock::now();
+  pause_end = std::min(pause_end, now);
+  bool are_all_idle = true;
   Time slowest = kernel::kEndOfTime;
   Time latest = kernel::kBeginOfTime;
   bool has_ended = true;
@@ -1104,11 +1109,16 @@ Time time_of(const std::vector<ReaderOutput>& partials, const std::string& table
     }
     has_ended = false;
     latest = std::max(latest, found->second.reached);
-    if (!found->second.is_idle) {
+    are_all_idle = are_all_idle && found->second.is_idle;
+    if (!found->second.is_idle || now - pause_end < found->second.idle_timeout) {
       slowest = std::min(slowest, found->second.reached);
     }
   }
-  return has_ended || slowest != kernel::kEndOfTime ? slowest : latest;
+  if (are_all_idle && !has_ended) {
+    pause_end = std::chrono::steady_clock::time_point::max();
+    return latest;
+  }
+  return slowest;
 }
 
 }  // namespace
@@ -1163,6 +1173,7 @@ class Job::ReaderThreadJob final : public ReaderTask {
         partial.tables[name] = {.position = *position,
                                 .reached = feed.reached(),
                                 .is_idle = feed.source().is_idle(),
+                                .idle_timeout = feed.source().idle_timeout(),
                                 .rows = feed.rows() - before,
                                 .skipped = feed.skipped(),
                                 .lag = feed.lag(),
@@ -1272,7 +1283,7 @@ Status Job::merge(const std::vector<ReaderOutput>& partials) {
 // next.
 Status Job::tell_time(const std::vector<ReaderOutput>& partials, CollectRequest& request) {
   for (auto& [name, feed] : feeds_) {
-    const Time reached = time_of(partials, name);
+    const Time reached = time_of(partials, name, pause_ends_[name]);
     Time& requested_time = request.times.at(name);
     if (reached == kernel::kEndOfTime) {
       RETURN_IF_ERROR(feed.advance(kernel::kEndOfTime));

@@ -219,6 +219,8 @@ class Job {
   ClusterConnector* cluster_ = nullptr;
   std::vector<ActiveQuery> running_;
   std::map<std::string, SourceDispatcher> feeds_;  // by table
+  // For each table, when rows last arrived after all of its reader threads had been idle.
+  std::map<std::string, std::chrono::steady_clock::time_point> pause_ends_;
   CheckpointChain log_;  // owned by the writer thread while a checkpoint is in flight
   // The part of the newest checkpoint that precedes the operator state: the source positions and
   // the rows for the sinks. publish() needs it once the checkpoint is complete.

@@ -16,6 +16,7 @@
 // part reads afterwards is late.
 #pragma once
 
+#include <chrono>
 #include <condition_variable>
 #include <cstddef>
 #include <functional>
@@ -47,6 +48,7 @@ struct ReaderOutput {
     std::string position;
     kernel::Time reached = kernel::kBeginOfTime;
     bool is_idle = false;
+    std::chrono::seconds idle_timeout = {};
     uint64_t rows = 0;
     uint64_t skipped = 0;
     uint64_t lag = 0;

@@ -61,6 +61,8 @@ class Source {
   // Returns true if the whole source has had no rows for a while. Its watermark is then ignored, so
   // that it does not keep the windows of other reader threads from closing.
   [[nodiscard]] virtual bool is_idle() const { return false; }
+  // Returns the time without rows after which the source is idle.
+  [[nodiscard]] virtual std::chrono::seconds idle_timeout() const { return {}; }
   // Returns the number of rows that are available but not yet read, if that is known.
   [[nodiscard]] virtual uint64_t lag() const { return 0; }
   // Returns the partitions that may be holding back the watermark. An unpartitioned source returns

@@ -54,6 +54,14 @@ class KafkaTest : public testing::Test {
     EXPECT_TRUE(sink.push(0, batch).ok());
   }
 
+  static void read_until_idle(Source& source, bool wanted) {
+    for (int reads = 0; reads < 1'000 && source.is_idle() != wanted; ++reads) {  // about 20 s
+      const auto more = source.read([](Batch&) { return Status::success(); });
+      ASSERT_TRUE(more.ok()) << more.status().message();
+    }
+    EXPECT_EQ(source.is_idle(), wanted);
+  }
+
   std::unique_ptr<kernel::Engine> engine_;
 };
 
@@ -92,16 +100,21 @@ TEST_F(KafkaTest, a_partition_is_not_idle_while_no_broker_responds) {
   auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "', idle = 1"));
   ASSERT_TRUE(source.ok()) << source.status().message();
   ASSERT_TRUE((*source)->divide({.index = 0, .count = 2}));
-  const auto wait_until_idle = [&](bool wanted) {
-    for (int reads = 0; reads < 1'000 && (*source)->is_idle() != wanted; ++reads) {  // about 20 s
-      const auto more = (*source)->read([](Batch&) { return Status::success(); });
-      ASSERT_TRUE(more.ok()) << more.status().message();
-    }
-    EXPECT_EQ((*source)->is_idle(), wanted);
-  };
-  wait_until_idle(true);
+  read_until_idle(**source, true);
   brokers.stop();
-  wait_until_idle(false);
+  read_until_idle(**source, false);
+}
+
+TEST_F(KafkaTest, all_partitions_hold_back_the_watermark_when_a_pause_of_the_topic_ends) {
+  MockBrokers brokers;
+  brokers.create("t", 2);
+  auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "', idle = 0"));
+  ASSERT_TRUE(source.ok()) << source.status().message();
+  read_until_idle(**source, true);
+  brokers.send("t", 0, R"({"n": 1})");
+  read_until_idle(**source, false);
+  EXPECT_EQ((*source)->partitions().size(), 2u);
+  read_until_idle(**source, true);
 }
 
 }  // namespace

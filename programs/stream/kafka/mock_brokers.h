@@ -28,6 +28,13 @@ class MockBrokers {
   void create(const std::string& topic, int partitions) {
     (void)rd_kafka_mock_topic_create(cluster_, topic.c_str(), partitions, 1);
   }
+  void send(const std::string& topic, int partition, std::string value) {
+    (void)rd_kafka_brokers_add(client_.get(), address().c_str());
+    rd_kafka_topic_t* const handle = rd_kafka_topic_new(client_.get(), topic.c_str(), nullptr);
+    (void)rd_kafka_produce(handle, partition, RD_KAFKA_MSG_F_COPY, value.data(), value.size(),
+                           nullptr, 0, nullptr);
+    rd_kafka_topic_destroy(handle);
+  }
   void stop() { (void)rd_kafka_mock_broker_set_down(cluster_, 1); }
 
  private:

@@ -97,7 +97,7 @@ struct PartitionProgress {
   int64_t stop = kNever;                     // the offset at which reading stops
   Time time = kernel::kBeginOfTime;          // the latest watermark
   bool is_at_end = false;                    // the reader has caught up with the partition
-  Clock::time_point since = Clock::now();    // when the last message came
+  Clock::time_point since = Clock::now();    // when the idle timeout last started
 
   [[nodiscard]] bool is_over() const { return stop != kNever && next >= stop; }
 };
@@ -173,6 +173,9 @@ class KafkaSource final : public Source {
     return std::none_of(partitions_.begin(), partitions_.end(), [this](const auto& one) {
       return !one.second.is_over() && !is_silent(one.second);
     });
+  }
+  std::chrono::seconds idle_timeout() const override {
+    return partitions_.empty() ? std::chrono::seconds(0) : idle_;
   }
   uint64_t lag() const override {
     uint64_t lag = 0;
@@ -438,6 +441,13 @@ class KafkaSource final : public Source {
         messages_.push_back(message_of(*message));
       }
       partition.next = message->offset + 1;
+    }
+    // After a pause of the whole topic, the other partitions are about to get messages too. If they
+    // stayed idle, the first one would advance the watermark alone, and make their rows late.
+    if (is_silent(partition) && is_idle()) {
+      for (auto& [id, other] : partitions_) {
+        other.since = Clock::now();
+      }
     }
     partition.since = Clock::now();
     partition.is_at_end = false;
