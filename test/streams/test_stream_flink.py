@@ -388,6 +388,32 @@ def test_an_idle_partition_does_not_keep_windows_open(site):
 
 
 @pytest.mark.soak
+def test_a_slow_partition_loses_no_rows_and_status_explains_the_wait(site):
+    def send(partition, *seconds):
+        for second in seconds:
+            site.producer.send("slow", b'{"t": %d}' % second, partition=partition).get()
+    site.broker.create("slow", 2)
+    site.broker.create("slow_out")
+    send(0, 11, 25)
+    job = site.submit("slow", f"""
+      CREATE TABLE slow (t TIMESTAMP) WITH ({site.topic}, timestamps = 's', watermark = 't');
+      CREATE MATERIALIZED VIEW slow_out WITH ({site.topic}) AS SELECT count(*) AS n
+        FROM tumble(slow, t, INTERVAL 10 SECOND) GROUP BY window_end;""")
+
+    def status_says(text):
+        return text in quorate(site.cluster, "status", "slow").stdout
+    site.checkpoints("slow", job, 4)
+    assert site.rows("slow_out") == {}
+    assert site.result("slow", job, lambda: status_says("event time has not started"), True)
+    send(1, 12, 26)
+    assert site.result("slow", job, lambda: site.rows("slow_out"), {(2,): 1}) == {(2,): 1}
+    send(1, 13)
+    assert site.result("slow", job, lambda: status_says("late or have no event time: 1,"), True)
+    assert not status_says("event time has not started")
+    site.cancel("slow")
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize("seconds, total", [(1, 2), (3600, 3)])
 def test_a_running_sum_resets_when_its_state_ttl_expires(site, seconds, total):
     name = f"ttl{seconds}"

@@ -102,10 +102,16 @@ Result<json::value> call_api(client::HttpClient& http, const std::string& method
   return value;
 }
 
+// A window join has leftNumLateRecordsDropped and rightNumLateRecordsDropped.
+bool counts_late_rows(std::string_view metric) { return metric.ends_with("LateRecordsDropped"); }
+
 // Returns the field to which a metric of an operator is added, or null.
 uint64_t* total_for(std::string_view metric, FlinkMetrics& totals) {
   if (metric.ends_with(".skipped")) {
     return &totals.skipped;
+  }
+  if (counts_late_rows(metric)) {
+    return &totals.late;
   }
   if (!metric.starts_with("Source__")) {
     return nullptr;
@@ -276,10 +282,7 @@ Result<FlinkMetrics> FlinkClient::metrics(const std::string& id) {
   RETURN_IF_ERROR(job);
   FlinkMetrics totals;
   for (const json::value& vertex : list_at(*job, "/vertices")) {
-    const std::string name = text_at(vertex, "/name");
-    if (name.starts_with("Source") || name.find("Python") != std::string::npos) {
-      RETURN_IF_ERROR(add_metrics("/jobs/" + id + "/vertices/" + text_at(vertex, "/id"), totals));
-    }
+    RETURN_IF_ERROR(add_metrics("/jobs/" + id + "/vertices/" + text_at(vertex, "/id"), totals));
   }
   return totals;
 }
@@ -294,6 +297,11 @@ Status FlinkClient::add_metrics(const std::string& vertex, FlinkMetrics& metrics
       const auto value = call_api(*manager_, "GET", path + "?agg=sum&get=" + percent_encode(name));
       RETURN_IF_ERROR(value);
       *total += count_at(*value, "/0/sum");
+    }
+    if (counts_late_rows(name)) {
+      const auto lowest = call_api(*manager_, "GET", path + "?agg=min&get=currentInputWatermark");
+      RETURN_IF_ERROR(lowest);
+      metrics.lacks_watermark = metrics.lacks_watermark || count_at(*lowest, "/0/min") == 0;
     }
   }
   return Status::success();

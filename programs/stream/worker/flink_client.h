@@ -48,6 +48,8 @@ struct FlinkMetrics {
   uint64_t rows_per_second = 0;
   uint64_t lag = 0;
   uint64_t skipped = 0;
+  uint64_t late = 0;             // rows that Flink has aggregated in advance count as one
+  bool lacks_watermark = false;  // a step that runs by event time has not received one yet
 };
 
 class FlinkClient {

@@ -414,7 +414,14 @@ Status FlinkAttempt::record_forgotten_run() {
 Status FlinkAttempt::record() {
   const std::string state = verb::encoded(run_);
   const std::string url = flink_->page_of(job_status_);
-  const std::string error = error_.empty() ? "" : "the last error in Flink: " + error_;
+  std::string error;
+  if (!error_.empty()) {
+    error = "the last error in Flink: " + error_;
+  } else if (metrics_.lacks_watermark && metrics_.rows > 0 && !job_status_.has_ended()) {
+    error =
+        "event time has not started in Flink: it waits for a row from every partition, and for a "
+        "partition in every subtask. Lower --parallel, or give the source the option 'idle'";
+  }
   const auto took = Duration::millis(static_cast<int64_t>(checkpoint_.duration_ms));
   const verbs::CommitCheckpoint commit = {
       .worker = assignment_.worker.name,
@@ -425,7 +432,10 @@ Status FlinkAttempt::record() {
       .state = state,
       .bytes = checkpoint_.bytes,
       .rows = metrics_.rows,
-      .load = {.lag = metrics_.lag, .checkpoint_time = took, .skipped = metrics_.skipped},
+      .load = {.lag = metrics_.lag,
+               .checkpoint_time = took,
+               .late = metrics_.late,
+               .skipped = metrics_.skipped},
       .url = std::string_view(url).substr(0, limits::kStreamPlaceBytesMax),
       .rate = metrics_.rows_per_second,
       .last_error = std::string_view(error).substr(0, limits::kStreamErrorBytesMax)};

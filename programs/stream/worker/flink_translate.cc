@@ -408,10 +408,10 @@ Result<std::vector<std::string>> source_of(const kernel::ConnectorTable& table,
   const bool has_time = !table.event_time.empty() && !table.is_changing;
   const auto watermark = has_time ? watermark_of(table, all) : Result<std::string>(std::string());
   RETURN_IF_ERROR(watermark);
-  if (is_in_kafka(table) && has_time) {
-    const std::string idle = option(table, "idle");
-    (*options)["scan.watermark.idle-timeout"] =
-        idle == "0" ? "1 ms" : (idle.empty() ? "5" : idle) + " s";
+  // There is no default: Flink's timeout also expires for a partition with unread messages, whose
+  // rows are then dropped as late.
+  if (const std::string idle = option(table, "idle"); has_time && !idle.empty()) {
+    (*options)["scan.watermark.idle-timeout"] = idle == "0" ? "1 ms" : idle + " s";
   }
   const bool has_python_view = all.functions.contains("same_array");
   if (table.is_changing && has_python_view) {
