@@ -8,7 +8,7 @@
 The second form submits the job to a cluster, which needs a `quorate stream worker --python`. The
 job reads the Kafka topic bench-NAME-input, and writes bench-NAME-output. DELIVERY is at_least_once
 (the default) or exactly_once. With a RUNNER such as flink=http://127.0.0.1:8083, the job runs in
-Apache Flink with a parallelism of 4.
+Apache Flink with a parallelism of 4. Its windows then need at least 4 partitions, all with records.
 """
 import datetime
 import sys

@@ -3,6 +3,7 @@
 import collections
 import json
 import subprocess
+import time
 
 import pytest
 
@@ -99,6 +100,30 @@ def test_a_job_waits_for_its_topic_and_delivers_at_least_once(tmp_path, director
         pass_through(range(2000, 3000))
         assert len(broker.read("soon")) > 3000
         keep(cluster)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("readers", ["1", "2"])
+def test_a_burst_after_a_pause_loses_no_rows(tmp_path, directory, broker, readers):
+    name, producer = f"burst{readers}", broker.producer()
+    broker.create(name, 3)  # the last partition stays empty
+    broker.create(f"{name}_out")
+    kafka = f"connector = 'kafka', brokers = '{broker.address}'"
+    with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, name, f"""
+          CREATE TABLE {name} (t TIMESTAMP) WITH ({kafka}, timestamps = 's', watermark = 't');
+          CREATE MATERIALIZED VIEW {name}_out WITH ({kafka}) AS SELECT count(*) AS n
+            FROM tumble({name}, t, INTERVAL 10 SECOND) GROUP BY window_end;""",
+               "--parallel", readers)
+        wait_until(lambda: status(cluster, name).get("checkpoint"))
+        for partition, pause in (0, 8), (1, 1):
+            time.sleep(pause)
+            for second in range(31):
+                producer.send(name, b'{"t": %d}' % second, partition=partition)
+            producer.flush()
+        wait_until(lambda: len(broker.read(f"{name}_out")) == 3)
+        assert {value for _, value in broker.read(f"{name}_out")} == {b'{"n":20}'}
 
 
 TABLE = "CREATE TABLE t (a BIGINT) WITH (connector = 'kafka', {}); SELECT * FROM t;"
