@@ -170,6 +170,12 @@ Status join_cluster(Config& config, const Logger& log) {
     }
     const json::value* const row = own_row(*cluster, config);
     if (row != nullptr && !has(*row, "state", "removed")) {
+      // A node that is still replaying its log may not have reached the removal of this process.
+      if (is_additional_process(config) && !has(*cluster, "ready", true) &&
+          attempt < kJoinAttemptsMax) {
+        std::this_thread::sleep_for(kJoinPause);
+        continue;
+      }
       return Status::success();
     }
     const Status added = announce(client, config);
