@@ -41,7 +41,12 @@ void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
                                     [](Index at, const Part& p) { return at < p.first; });
   const bool cuts = last < log_last && (end == parts.end() || end->first > last.next());
   if (!cuts) {
-    parts.insert(parts.erase(begin, end), part);
+    if (begin == end) {
+      parts.insert(begin, part);
+    } else {
+      *begin = part;  // if it replaces only one range, the later ones need not move
+      parts.erase(begin + 1, end);
+    }
     return;
   }
   ASSERT(end != parts.begin());

@@ -658,6 +658,7 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storag
     }
     const std::string name = "group " + std::to_string(log.group.value());
     for (const wal::LogHole& hole : std::exchange(log.holes, {})) {
+      std::vector<wal::Record> replacements;
       for (Index index = hole.first; index <= hole.last; ++index) {
         wal::Record empty{.index = index, .term = term_at(log, index), .at = {}, .payload = {}};
         if (index == Index(1)) {  // entry 1 must name the members
@@ -666,8 +667,9 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storag
           empty.payload = Buffer::adopt(raft::encode(bootstrapper));
           log.marked.insert(log.marked.begin(), empty);
         }
-        wal.append(log.group, nullptr, {&empty, 1});
+        replacements.push_back(std::move(empty));
       }
+      wal.append(log.group, nullptr, replacements);
       storage.note(name + " continues without its entries " + std::to_string(hole.first.value()) +
                    " to " + std::to_string(hole.last.value()));
     }

@@ -52,6 +52,10 @@ void LogRetention::compact_unneeded(GroupId group) {
 
 void LogRetention::compact_oldest(GroupId group) {
   RetainedLog& retained = groups_.at(group);
+  // Each compaction takes time in proportion to the rest of the log, so skip what nobody needs.
+  while (retained.points.size() > 1 && !is_needed(group, retained.points[1].index)) {
+    retained.points.pop_front();
+  }
   const LogPoint point = retained.points.front();
   if (readers_.has_value() && is_needed(group, point.index)) {
     lost_.push_back(group);
