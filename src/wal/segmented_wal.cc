@@ -1063,12 +1063,13 @@ void SegmentedWal::unpin(GroupEntry& group) {
 // copies need no flush of their own.
 void SegmentedWal::maintain() {
   uint64_t budget = limits::kWalMaintenanceBytesMax;
+  const Instant deadline = clock_.now() + kReadTime;
   for (size_t i = 0; i + 1 < segments_.size() && budget > 0; ++i) {
     Segment& segment = segments_.at(i);
     if (segment.number < oldest_) {
       continue;  // already released; the file is freed once that decision is durable
     }
-    if (!maintain_oldest(segment, budget)) {
+    if (!maintain_oldest(segment, deadline, budget)) {
       return;
     }
     // Everything needed from this segment is now in the open batch or an earlier one, so the header
@@ -1097,8 +1098,8 @@ uint64_t SegmentedWal::window() {
 }
 
 // Copies what groups still need from `segment` into the open batch, as far as `budget` (in bytes)
-// allows. Returns true if no group needs the segment any more.
-bool SegmentedWal::maintain_oldest(Segment& segment, uint64_t& budget) {
+// and `deadline` allow. Returns true if no group needs the segment any more.
+bool SegmentedWal::maintain_oldest(Segment& segment, Instant deadline, uint64_t& budget) {
   const bool far_back = segments_.newest().number - segment.number >= window();
   while (segment.pinned != nullptr) {
     if (budget == 0 || (segment.pinned_by_entries > 0 && !far_back)) {
@@ -1113,7 +1114,13 @@ bool SegmentedWal::maintain_oldest(Segment& segment, uint64_t& budget) {
       continue;
     }
     if (group.by_entries) {
-      if (far_back && !rewrite(group, segment, budget)) {
+      // Each retry of a stuck group may block for long, so wait until a snapshot compacts the entry
+      // that could not be read.
+      if (!far_back || group.stuck) {
+        return false;
+      }
+      rewrite(group, segment, budget);
+      if (clock_.now() >= deadline) {
         return false;
       }
       continue;
@@ -1127,47 +1134,37 @@ bool SegmentedWal::maintain_oldest(Segment& segment, uint64_t& budget) {
   return true;
 }
 
-// Copies the group's entries from `segment` into the open batch, as far as `budget` allows. Returns
-// false if some are left. An entry that cannot be read is marked as lost (a hole), and then no
-// longer keeps the segment in use.
-bool SegmentedWal::rewrite(GroupEntry& group, Segment& segment, uint64_t& budget) {
-  if (group.stuck) {
-    // One of the group's entries could not be read earlier. Each retry may block for long, so wait
-    // until a snapshot compacts that entry.
-    return false;
-  }
-  const auto in_segment = [&](const EntryRun& run) {
-    return !run.hole() && segments_.of_batch(run.batch) == &segment;
+// Copies the group's first entries in `segment` into the open batch, as far as `budget` allows. An
+// entry that cannot be read is marked as lost (a hole), and then no longer keeps the segment in
+// use. If it cannot be marked, the group is stuck. REQUIRES: the segment has entries of the group.
+//
+// Consecutive runs are merged. Under a light load, a group has one run per entry, and so there may
+// be a million. Each put takes time in proportion to their number, here and again in recovery.
+void SegmentedWal::rewrite(GroupEntry& group, const Segment& segment, uint64_t& budget) {
+  const auto in_segment = [&segment](const EntryRun& run) {
+    return !run.hole() && run.batch >= segment.first_batch &&
+           run.batch < segment.first_batch + segment.places.size();
   };
-  while (budget > 0) {
-    const auto& runs = group.log.runs();
-    const auto run = std::find_if(runs.begin(), runs.end(), in_segment);
-    if (run == runs.end()) {
-      pin(group);
-      return true;
-    }
-    const Index last = group.log.end_of(static_cast<size_t>(run - runs.begin()));
-    size_t bytes_left = std::max<uint64_t>(budget, 1);
-    std::vector<Record> records;
-    // If an entry is unreadable, `records` gets only the entries before it. read_run() usually
-    // marks the unreadable entry as lost (a hole), so the next iteration skips that entry.
-    const Status status = read_run(group, {run->first, last}, bytes_left, records);
-    if (records.empty()) {
-      if (status.code() == Code::kUnavailable) {
-        group.stuck = true;
-        return false;
-      }
-      continue;
-    }
-    append_records(group, ItemKind::kPut, records);
-    uint64_t bytes = 0;
-    for (const Record& record : records) {
-      bytes += record.payload.size() + 2 * kItemRecordBytesMax;
-    }
-    stats_.rewritten_bytes += bytes;
-    budget -= std::min(budget, bytes);
+  const std::vector<EntryRun>& runs = group.log.runs();
+  const auto begin = std::ranges::find_if(runs, in_segment);
+  ASSERT(begin != runs.end() && budget > 0);
+  auto end = begin;
+  for (uint64_t bytes = 0; bytes < budget && end != runs.end() && in_segment(*end); ++end) {
+    bytes += end->bytes;
   }
-  return false;
+  const Index last = group.log.end_of(static_cast<size_t>(end - runs.begin()) - 1);
+  const Result<std::vector<Record>> records = read(group.log.group(), begin->first, last, budget);
+  if (!records.ok()) {
+    group.stuck = records.status().code() == Code::kUnavailable;
+    return;
+  }
+  append_records(group, ItemKind::kPut, *records);
+  uint64_t bytes = 0;
+  for (const Record& record : *records) {
+    bytes += record.payload.size() + 2 * kItemRecordBytesMax;
+  }
+  stats_.rewritten_bytes += bytes;
+  budget -= std::min(budget, bytes);
 }
 
 // ---- the batch that is being collected ----------------------------------------------------------

@@ -198,11 +198,11 @@ class SegmentedWal final : public Wal {
   void pin(GroupEntry& group);
   void unpin(GroupEntry& group);
   void maintain();
-  [[nodiscard]] bool maintain_oldest(Segment& segment, uint64_t& budget);
+  [[nodiscard]] bool maintain_oldest(Segment& segment, Instant deadline, uint64_t& budget);
   // Returns how many segments an entry may fall behind the newest segment. It is then copied
   // forward, so that its old segment can be freed.
   [[nodiscard]] uint64_t window();
-  [[nodiscard]] bool rewrite(GroupEntry& group, Segment& segment, uint64_t& budget);
+  void rewrite(GroupEntry& group, const Segment& segment, uint64_t& budget);
 
   env::Disk& disk_;
   env::Clock& clock_;

@@ -290,6 +290,53 @@ TEST(wal, the_entries_of_a_lagging_group_are_relocated_to_a_newer_segment) {
   EXPECT_TRUE(log.groups[1].holes.empty());
 }
 
+// Groups 2 and 3 write one small entry per batch, and never compact their logs.
+struct LaggingGroups : LogFixture {
+  static constexpr uint64_t kEntries = 200;
+
+  LaggingGroups() {
+    for (uint64_t i = 1; i <= kEntries; ++i) {
+      append(2, i, {std::to_string(i)}, 1 + i / 50);
+      append(3, i, {""});
+      EXPECT_TRUE(flush().ok());
+    }
+  }
+
+  // Writes to group 1 until those entries have been relocated. Returns the longest flush.
+  Duration relocate() {
+    Duration longest;
+    for (uint64_t i = 1; i <= 1'000; ++i) {
+      append(1, i, {std::string(2'000, 'x')});
+      wal->compact(GroupId(1), Index(i), Term(1));
+      const Instant begin = loop.now();
+      EXPECT_TRUE(flush().ok());
+      longest = std::max(longest, loop.now() - begin);
+    }
+    EXPECT_FALSE(disk.names().contains("wal/segment-0000000001"));
+    return longest;
+  }
+};
+
+TEST(wal, relocation_merges_the_entries_of_many_batches) {
+  LaggingGroups log;
+  const std::string before = log.contents(2);
+  log.relocate();
+  log.restart();
+  uint64_t reads = 0;
+  log.disk.on_read = [&reads] { ++reads; };
+  EXPECT_EQ(log.contents(2), before);
+  EXPECT_LT(reads, LaggingGroups::kEntries / 4);
+  EXPECT_EQ(log.group(2)->terms.back().term, Term(5));
+}
+
+TEST(wal, relocation_from_a_slow_disk_delays_each_flush_only_briefly) {
+  LaggingGroups log;
+  const std::string before = log.contents(2);
+  log.disk.on_read = [&log] { log.loop.stand_still(Duration::micros(300)); };
+  EXPECT_LT(log.relocate(), Duration::millis(5));
+  EXPECT_EQ(log.contents(2), before);
+}
+
 TEST(wal, a_record_larger_than_a_segment_gets_one_of_its_own) {
   LogFixture log;
   log.options.segment_bytes = 4096;
