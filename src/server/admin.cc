@@ -396,14 +396,16 @@ void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> 
   const auto all = std::make_shared<StatusConfirmation>(
       StatusConfirmation{status(), std::move(done), find_badly_connected(deps_.node)});
   for (http::NodeStatus& node : all->status.nodes) {
-    if (!node.ready || node.id == deps_.node.id()) {
+    if (!node.alive || node.id == deps_.node.id()) {
       continue;
     }
     ++all->awaited;
-    // view_->of() returns the peer's latest status report. It is not null here, because a peer
-    // without a report never counts as ready.
-    const SampleRequest without_events{view_->of(node.id)->started, UINT64_MAX};
-    deps_.node.requests().ask(node.id, encode(without_events),
+    const NodeSample* const latest = view_ == nullptr ? nullptr : view_->of(node.id);
+    SampleRequest request;
+    if (latest != nullptr) {
+      request = {latest->started, UINT64_MAX};  // the peer's events are not needed
+    }
+    deps_.node.requests().ask(node.id, encode(request),
                               kConfirmTimeout + node.round_trip.value_or(Duration()),
                               [all, &node](const Status&, std::string_view bytes) {
                                 const Result<NodeSample> sample = decode_sample(bytes);
@@ -741,9 +743,18 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
 
 void NodeAdmin::rebalance(Done done) { command(meta::Rebalance(), std::move(done)); }
 
+// A node that has just stopped still counts as alive, but it may be about to be downgraded.
 void NodeAdmin::finalize_upgrade(Done done) {
-  deps_.placement.finalize_upgrade(
-      [done = std::move(done)](meta::Answer answer) mutable { done(changed_of(answer)); });
+  confirm_status([this, done = std::move(done)](const http::ClusterStatus& status) mutable {
+    for (const http::NodeStatus& node : status.nodes) {
+      if (node.alive && node.state != "removed" && node.ready_why == kNoResponse) {
+        return done(Status(Code::kPreconditionFailed,
+                           "node " + std::to_string(node.id.value()) + " does not respond"));
+      }
+    }
+    deps_.placement.finalize_upgrade(
+        [done = std::move(done)](meta::Answer answer) mutable { done(changed_of(answer)); });
+  });
 }
 
 void NodeAdmin::set_replication(uint32_t replicas, Done done) {

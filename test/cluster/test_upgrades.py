@@ -30,9 +30,17 @@ def test_a_new_cluster_has_the_newest_format_level_and_finalize_needs_all_nodes(
         f"finalized: format level {level} is active\n")
 
     cluster.nodes[3].kill()
-    cluster.wait(lambda: "node 3 is alive" if node.status()["nodes"][2]["alive"] else "")
     refused = quorate(node, "cluster", "upgrade", "finalize")
     assert refused.returncode != 0 and "node 3 does not respond" in refused.stderr
+
+
+def test_the_first_status_after_a_restart_asks_the_nodes_that_have_not_reported(cluster):
+    restarted = cluster.nodes[2]
+    restarted.stop()
+    restarted.start()
+    cluster.wait(lambda: "" if restarted.ready() else "node 2 is not ready")
+    reasons = [node.get("ready_why") for node in cluster.nodes[1].status()["nodes"]]
+    assert "it has not reported yet" not in reasons
 
 
 def test_a_replica_halts_at_a_redis_command_that_it_does_not_know(cluster, tmp_path):
