@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The options of jemalloc that differ from its defaults.
 extern "C" {
-// Freed pages return to the system within a second instead of ten. The environment variable
-// MALLOC_CONF can override this.
-const char* malloc_conf = "dirty_decay_ms:1000";
+// Freed pages return to the system within a second instead of ten. Free ranges of 8 MiB or more
+// wait as long, instead of returning at once: otherwise each copy of a large value would fault in
+// all of its pages again. The environment variable MALLOC_CONF can override this.
+const char* malloc_conf = "dirty_decay_ms:1000,oversize_threshold:0";
 
 // The option cache_oblivious adds a page to each large block, which is 6 % of a Slab's chunk.
 // jemalloc 5.3.0 documents it but cannot parse it, so the linker replaces its variable by this one.

@@ -71,10 +71,15 @@ uint64_t memory_for_process(const std::string& root) {
 }
 
 void start_background_purging() {
-  if (mallctl != nullptr) {
-    bool is_enabled = true;
-    (void)mallctl("background_thread", nullptr, nullptr, &is_enabled, sizeof(is_enabled));
+  if (mallctl == nullptr) {
+    return;
   }
+  bool is_enabled = true;
+  (void)mallctl("background_thread", nullptr, nullptr, &is_enabled, sizeof(is_enabled));
+  // free() itself purges any free range above this size. jemalloc 5.3.0 does not apply the option
+  // oversize_threshold to the arena of the main thread.
+  size_t bytes = SIZE_MAX;
+  (void)mallctl("arena.0.oversize_threshold", nullptr, nullptr, &bytes, sizeof(bytes));
 }
 
 Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, size_t bytes) {

@@ -154,6 +154,25 @@ def test_at_the_limit_a_value_may_shrink_and_freed_memory_returns_to_the_system(
                          else "the process has kept its memory")
 
 
+@pytest.mark.unsanitized
+def test_responses_with_large_values_reuse_freed_memory(directory):
+    """With a page fault for each page of each response, such reads take three times as long."""
+    with Cluster(directory, count=1) as cluster:
+        node = cluster.start().nodes[1]
+        client, value, faults = redis.Redis(port=node.resp), bytes(8 << 20), []
+        client.set("large", value)
+        for _ in range(20):
+            before = page_faults(node)
+            assert client.mget("large") == [value]
+            faults.append(page_faults(node) - before)
+        assert min(faults) < len(value) // 4096 // 2
+
+
+def page_faults(node):
+    with open(f"/proc/{node.process.pid}/stat", encoding="ascii") as file:
+        return int(file.read().rpartition(")")[2].split()[7])
+
+
 def test_writers_are_slowed_down_when_snapshots_fall_behind(directory):
     """Snapshots fall behind because each turn of the loop writes a batch from every writer, but
     only one small piece of a snapshot."""
