@@ -468,6 +468,8 @@ def test_an_idle_connection_keeps_no_memory_of_its_largest_command(directory, ke
     request = encoded([*commands, [b"echo", b"done"]])
     settings = {**STEADY, "cluster.partitions": 1, "storage.sync": "never"}
     with Cluster(directory, count=1, settings=settings) as cluster, contextlib.ExitStack() as stack:
+        # By default, freed pages stay resident for a second, and would count as kept.
+        cluster.nodes[1].environment["MALLOC_CONF"] = "dirty_decay_ms:0"
         node, growth = cluster.start().nodes[1], []
         for _ in range(30):
             before = resident(node)
@@ -475,6 +477,8 @@ def test_an_idle_connection_keeps_no_memory_of_its_largest_command(directory, ke
             link.sendall(request)
             with link.makefile("rb") as replies:
                 assert b"done\r\n" in replies
+                link.sendall(b"ping\r\n")  # a node replies before it frees the request
+                assert replies.readline() == b"+PONG\r\n"
             growth.append(resident(node) - before)
         keep(cluster)
     kept = sum(growth[10:]) // 20  # the first requests also fill the node's shared buffers
