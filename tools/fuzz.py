@@ -89,7 +89,7 @@ def main():
     parser.add_argument("--coverage", action="store_true")
     parser.add_argument("--jobs", type=int, default=1)
     options = parser.parse_args()
-    known = start(None).output.split()
+    known = re.findall(r"^\w+$", start(None).output, re.M)  # without libFuzzer's own messages
     if not known:
         sys.exit(f"{PROGRAM} does not start")
     if unknown := set(options.targets) - set(known):
