@@ -486,12 +486,20 @@ struct PlanInspectionHook final : duckdb::OptimizerExtensionInfo {
   const Check check;
 };
 
+// Limits DuckDB to one thread per job. With several threads, the order of rows could differ from
+// run to run.
+duckdb::DuckDB open_database() {
+  duckdb::DBConfig config;
+  config.options.maximum_threads = 1;
+  return duckdb::DuckDB(nullptr, &config);
+}
+
 }  // namespace
 
 std::string engine_version() { return duckdb::DuckDB::LibraryVersion(); }
 
 struct Engine::Body {
-  Body() : database(nullptr), connection(database) {}
+  Body() : database(open_database()), connection(database) {}
 
   duckdb::unique_ptr<duckdb::LogicalOperator> plan(duckdb::unique_ptr<duckdb::SQLStatement> query,
                                                    Plan* result);
@@ -557,9 +565,6 @@ Result<std::unique_ptr<Engine>> Engine::open() {
   std::unique_ptr<Body> body;
   RETURN_IF_ERROR(guarded([&] {
     body = std::make_unique<Body>();
-    // Limit DuckDB to one thread per job. With several threads, the order of rows could differ from
-    // run to run.
-    run(body->connection, "SET threads = 1");
     run(body->connection, "SET TimeZone = 'UTC'");
     run(body->connection, "SET autoinstall_known_extensions = false");
     // Keep a correlated subquery as a child of its join, where the planner expects it, instead of
