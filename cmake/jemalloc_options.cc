@@ -3,7 +3,7 @@
 extern "C" {
 // Freed pages return to the system within a second instead of ten. Free ranges of 8 MiB or more
 // wait as long, instead of returning at once: otherwise each copy of a large value would fault in
-// all of its pages again. The environment variable MALLOC_CONF can override this.
+// all of its pages again. start_background_purging() repeats this for the main thread's arena.
 const char* malloc_conf = "dirty_decay_ms:1000,oversize_threshold:0";
 
 // The option cache_oblivious adds a page to each large block, which is 6 % of a Slab's chunk.
