@@ -27,15 +27,10 @@ void* run(void* pointer) {
 extern "C" {
 
 // Suppresses false race reports. ThreadSanitizer cannot see atomic operations in uninstrumented
-// libraries. So it misses the synchronization of reference counts, and that between the DuckDB
-// threads that run a COPY.
+// libraries. So it misses the synchronization of reference counts.
 const char* __tsan_default_suppressions() {
   return "race:_Sp_counted_ptr_inplace<duckdb::\n"
-         "race:pthread_rwlock_destroy\n"  // only librdkafka has such locks
-         "race:duckdb::CopyFileLifecycleTask\n"
-         "race:duckdb::GlobalWriteCSVData\n"
-         "race:duckdb::CSVWriter\n"
-         "race:duckdb::PhysicalCopyToFile\n";
+         "race:pthread_rwlock_destroy\n";  // only librdkafka has such locks
 }
 
 // librdkafka uses C11 threads. ThreadSanitizer does not intercept the C11 functions, and crashes in

@@ -491,6 +491,10 @@ struct PlanInspectionHook final : duckdb::OptimizerExtensionInfo {
 duckdb::DuckDB open_database() {
   duckdb::DBConfig config;
   config.options.maximum_threads = 1;
+#ifdef __SANITIZE_THREAD__
+  // DuckDB is not instrumented, so the sanitizer cannot see how it synchronizes its I/O threads.
+  config.options.async_threads = 0;
+#endif
   return duckdb::DuckDB(nullptr, &config);
 }
 
