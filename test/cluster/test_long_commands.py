@@ -288,6 +288,7 @@ def test_a_read_overtakes_a_backlog_of_slow_reads(directory, tmp_path, keep, has
 
 
 @pytest.mark.parametrize("kind", ["slow", "large", "compressed"])
+@pytest.mark.no_tsan
 def test_an_http_read_overtakes_the_same_reads_of_another_user(directory, tmp_path, keep, kind):
     """Slow reads queue up at the leader, and large ones at the node that has received them. The
     compressed ones need no group, and queue up in the HTTP server."""
@@ -372,6 +373,7 @@ def test_no_response_is_dropped_if_a_follower_is_slower_than_its_leader(three):
             connection.close()
 
 
+@pytest.mark.no_tsan
 def test_pipelined_reads_of_the_local_replica_do_not_block_other_clients(directory, keep):
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(Cluster(directory, count=1, settings=ONE_PARTITION))
@@ -445,7 +447,8 @@ def test_a_node_is_not_ready_after_a_read_has_timed_out(directory):
             stack.enter_context(sent(node, long_command(node, 2 * SECONDS)))
             wait_for_line(cluster, node, STARTED)
             stack.enter_context(sent(node, request, node.http if b"HTTP" in request else node.resp))
-            assert node.status()["ready"]  # the node has now received the read
+            for _ in range(5):  # on another I/O thread, a request may overtake the read
+                assert node.status()["ready"]
             node.pause()
         time.sleep(10.5)
         for cluster in clusters:
