@@ -223,6 +223,15 @@ def test_each_step_gets_its_own_copy_of_a_row(tmp_path):
     assert same.map(increase).collect(program=BINARY) == [{"v": 2, "l": [2]}] * 2
 
 
+def test_an_omitted_column_is_none_whether_or_not_the_steps_are_fused(tmp_path):
+    stream = source(streams.Job("omitted"), tmp_path, "a", [1])
+    for partial in (stream.map(lambda row: {"v": 2}),
+                    stream.flat_map(lambda row: [{"v": 2}])):
+        for given in partial, partial.filter("true"):
+            seen = given.map(lambda row: {"text": repr(row)}, {"text": str}).collect(program=BINARY)
+            assert seen == [{"text": "{'k': None, 'v': 2, 'at': None}"}]
+
+
 def test_a_key_that_is_not_a_string_needs_a_declared_type(tmp_path):
     stream = source(streams.Job("keys"), tmp_path, "a", [1, 4])
 

@@ -249,9 +249,11 @@ class _Script:
         """Returns a query that runs this step, and those before it that nothing else reads, in one
         call of Python."""
         codes: List[_Code] = []
+        columns: List[List[str]] = []
         given = last
         while given.code is not None and (given is last or self._readers[given] == 1):
             codes.insert(0, given.code)
+            columns.insert(0, list(given.columns))
             given = given.inputs[0]
         table = self._view(given)
         is_list = any(code.step == "flat_map" for code in codes)
@@ -262,7 +264,11 @@ class _Script:
                      for line in _STEPS[code.step]]
             depth += code.step == "flat_map"
             if code.step in ("map", "flat_map") and number + 1 < len(codes):
-                body.append("    " * depth + "row = _step_copy(row)")
+                # An omitted column is None in the next step, as it is if the steps are not fused.
+                body += ["    " * depth + line for line in (
+                    "row = _step_copy(row)",
+                    f"if isinstance(row, dict) and len(row) < {len(columns[number])}:",
+                    f"    row = dict({dict.fromkeys(columns[number])!r}, **row)")]
         body.append("    " * depth + ("yield dict.copy(row)" if is_list else "return row"))
         name = f"_step_{last.number}"
         self.statements.append(self._job._function(
