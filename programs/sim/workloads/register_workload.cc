@@ -454,6 +454,9 @@ void RegisterWorkload::on_failure(Request& request, const Status& status) {
   }
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("refused_by_release");
+    if (request.attempt == 1) {
+      return end(request);  // the write had no effect; an earlier attempt might have had one
+    }
   }
   end_unknown(request);
 }
