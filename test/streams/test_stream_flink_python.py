@@ -174,6 +174,23 @@ def test_random_jobs_of_the_builder_give_the_same_rows(site):
 
 
 @pytest.mark.soak
+def test_windows_over_the_rows_of_other_windows_give_the_same_rows(site):
+    windows = ["tumble({}, t, INTERVAL 2 SECOND)",
+               "hop({}, t, INTERVAL 1 SECOND, INTERVAL 3 SECOND)"]
+    queries = [f"""WITH a AS (SELECT k, {column} AS t FROM {inner.format('e')})
+                   SELECT k, count(*) AS n, window_end FROM {outer.format('a')} GROUP BY ALL"""
+               for inner in windows for outer in windows for column in ("t", "window_end")]
+    name = new_topic(site, events())
+
+    def script_of(prefix):
+        return f"""CREATE TABLE e (k VARCHAR, t TIMESTAMP) WITH ({site.topic}, topic = '{name}',
+            timestamps = 'ms', idle = 3600, stop = 'latest', watermark = 't');""" + "".join(
+                f"CREATE MATERIALIZED VIEW {prefix}{number} WITH ({site.topic}) AS {query};"
+                for number, query in enumerate(queries))
+    assert all(assert_same_rows(site, name, script_of, range(len(queries))).values())
+
+
+@pytest.mark.soak
 def test_sessions_by_several_keys_give_the_same_rows(site):
     name = new_topic(site, events())
 

@@ -215,6 +215,11 @@ FlinkField FlinkRelation::add_bound(FlinkRole role) {
 // shifted back by that offset.
 void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
                                const FlinkFields& keys) {
+  // Flink's planner merges a window into the aggregation above it. It then tries the same with an
+  // earlier window, and crashes unless an expression uses that window's bounds.
+  if (window_ && window_->slide > 0) {
+    filter("(" + window_->begin + " < " + window_->end + ") IS NOT FALSE");
+  }
   forget_window();
   std::string partitions = flink_list(keys);
   if (keys.size() > 1) {  // otherwise the second key would be an argument of the function
