@@ -186,6 +186,7 @@ def refusal_of(script):
 @pytest.mark.parametrize("query, said", [
     ("SELECT k COLLATE nocase AS k FROM e EXCEPT SELECT k FROM e", "a collation in EXCEPT"),
     ("WITH c AS (FROM e LIMIT 3) SELECT a.k, b.n FROM c a JOIN c b USING (id)", "LIMIT without"),
+    ("SELECT k, count(*) AS n FROM e GROUP BY k LIMIT 3 OFFSET 1", "OFFSET without ORDER BY"),
     ("SELECT unnest([id, n]) FROM (FROM e LIMIT 3)", "LIMIT without ORDER BY over e"),
     ("SELECT unnest([id, n]) FROM (FROM e ORDER BY k LIMIT 3)", "LIMIT with possible ties"),
     ("SELECT unnest([id, n]) FROM (SELECT DISTINCT ON (k) * FROM e)", "DISTINCT ON with"),

@@ -444,6 +444,10 @@ void FlinkRelation::over(const std::vector<FunctionCall>& calls, const FlinkFiel
 }
 
 void FlinkRelation::limit(uint64_t count, uint64_t offset) {
+  // With an offset, the LIMIT operator of Flink 2.3 misses some retractions.
+  if (offset > 0 && is_updating_) {
+    refuse_for_flink("OFFSET without ORDER BY, if its input has updates");
+  }
   forget_window();
   forget_rowtimes();
   select_ =
