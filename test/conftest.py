@@ -88,8 +88,6 @@ def sanitizer_reports():
 def pytest_collection_modifyitems(items):
     if IS_SANITIZED:
         items[:] = [item for item in items if not item.get_closest_marker("unsanitized")]
-    if pathlib.Path(BINARY).parent.name == "tsan":
-        items[:] = [item for item in items if not item.get_closest_marker("no_tsan")]
     ranks = {name: rank for rank, name in enumerate(LONGEST)}
     items.sort(key=lambda item: ranks.get(item.path.stem, len(ranks)))
 

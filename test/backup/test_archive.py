@@ -320,7 +320,6 @@ def test_retention_keeps_an_older_base_backup_if_the_newest_is_damaged(source, d
     assert restored(f"{directory}/target", archive)["default"]["a"] == (value, True)
 
 
-@pytest.mark.no_tsan
 def test_the_largest_values_are_archived(source, directory, tmp_path):
     archive = tmp_path / "archive"
     values = [os.urandom(8 * 1024 * 1024) for _ in range(3)]

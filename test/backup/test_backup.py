@@ -386,7 +386,6 @@ def test_a_backup_that_does_not_fit_into_memory_changes_nothing(directory, tmp_p
         small.wait(lambda: "" if run(small, "kv", "put", "a", "1").returncode == 0 else "refused")
 
 
-@pytest.mark.no_tsan
 def test_a_node_without_a_replica_forwards_a_backup_and_a_restore(directory, tmp_path):
     path, sparse = str(tmp_path / "all.qb"), {**STEADY, "cluster.replication": 1}
     items = [{"key": f"k{n}", "value": os.urandom(500).hex()} for n in range(8_000)]

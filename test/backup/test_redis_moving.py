@@ -175,7 +175,6 @@ def test_the_migration_guide_moves_all_data_from_redis_and_back(ours, tmp_path):
             assert abs(idle - send(old, "XPENDING stream busy - + 1")[0][0][2]) < 60_000
 
 
-@pytest.mark.no_tsan
 def test_an_import_overwrites_only_on_request_and_reports_skipped_keys(ours, tmp_path):
     port = ours.nodes[1].resp
     with real_redis(tmp_path) as old:

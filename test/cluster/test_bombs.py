@@ -479,7 +479,6 @@ FEW = {
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.no_tsan
 def test_a_node_survives_an_expensive_request_with_bounded_memory(directory, kind):
     with Cluster(directory, count=1) as made:
         node = made.start().nodes[1]
@@ -512,7 +511,6 @@ def test_memory_stays_bounded_when_many_clients_do_not_read_their_responses(dire
         assert resp(node, ("PING",)) == b"+PONG\r\n"
 
 
-@pytest.mark.no_tsan
 def test_transaction_size_limits_do_not_apply_to_a_forwarded_pipeline(steady):
     """A forwarded pipeline travels as one transaction, but must not get its limits."""
     assert resp(steady.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
@@ -548,7 +546,6 @@ def test_a_node_low_on_memory_refuses_only_writes_that_add_data(directory, keep)
         keep(made)
 
 
-@pytest.mark.no_tsan
 def test_a_large_value_is_not_copied_for_each_watcher(directory):
     with Cluster(directory, count=1) as cluster:
         node = cluster.start().nodes[1]

@@ -288,7 +288,6 @@ def test_a_read_overtakes_a_backlog_of_slow_reads(directory, tmp_path, keep, has
 
 
 @pytest.mark.parametrize("kind", ["slow", "large", "compressed"])
-@pytest.mark.no_tsan
 def test_an_http_read_overtakes_the_same_reads_of_another_user(directory, tmp_path, keep, kind):
     """Slow reads queue up at the leader, and large ones at the node that has received them. The
     compressed ones need no group, and queue up in the HTTP server."""
@@ -373,7 +372,6 @@ def test_no_response_is_dropped_if_a_follower_is_slower_than_its_leader(three):
             connection.close()
 
 
-@pytest.mark.no_tsan
 def test_pipelined_reads_of_the_local_replica_do_not_block_other_clients(directory, keep):
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(Cluster(directory, count=1, settings=ONE_PARTITION))

@@ -192,7 +192,6 @@ def test_large_values_from_many_clients_cause_no_election(slow_cluster):
     slow_cluster.wait_healthy()
 
 
-@pytest.mark.no_tsan
 def test_many_clients_with_large_values_all_get_their_responses(steady):
     """A smaller version of both loads, without limits on latency or elections."""
     crowd = Crowd(steady.nodes[1].resp, clients=40)

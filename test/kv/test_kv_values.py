@@ -96,7 +96,6 @@ def test_an_exceeded_quota_is_reported_at_once_without_retries(shared, http, tim
     assert said.returncode == 1 and b"quota_exceeded" in said.stderr, said
 
 
-@pytest.mark.no_tsan
 def test_an_incomplete_request_does_not_truncate_the_previous_response(steady):
     node = steady.running()[0]
     value = b"x" * 8_000_000

@@ -157,7 +157,6 @@ def expect_refusal(cluster, bomb, timed):
 
 
 @pytest.mark.parametrize("bomb", MEMORY_BOMBS)
-@pytest.mark.no_tsan
 def test_a_command_that_would_need_gigabytes_of_memory_is_refused(single, bomb, timed):
     expect_refusal(single, bomb, timed)
 

@@ -119,7 +119,6 @@ def test_each_page_of_a_scan_may_come_from_another_node(shared):
     assert links[0].ask("scan 12345") == "-ERR invalid cursor"
 
 
-@pytest.mark.no_tsan
 def test_the_size_limit_of_a_transaction_matches_the_guide(shared):
     client = redis.Redis(port=shared.nodes[2].resp, db=8, socket_timeout=60)
     keys = [f"file{number}" for number in range(10_000)]

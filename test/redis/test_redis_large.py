@@ -92,7 +92,6 @@ def read_of(mebibytes):
     ["MULTI", read_of(9), "UNWATCH", read_of(9), "EXEC"],
     ["SET {b}n 0", read_of(16), "INCR {b}n", "GET other", read_of(17), "INCR {b}n"],
 ], ids=["alone", "blocking", "transaction", "transaction_in_parts", "between_writes"])
-@pytest.mark.no_tsan
 def test_a_response_that_is_larger_than_a_frame_equals_that_of_redis(nodes, role, commands):
     expected = ask(nodes.judge, *commands)
     assert expected[0] > 16 * MIB
@@ -109,7 +108,6 @@ def test_a_transaction_whose_whole_response_does_not_fit_is_undone(nodes):
         assert client.xlen("{b}undone") == 16
 
 
-@pytest.mark.no_tsan
 def test_the_error_beyond_the_limit_names_the_paging_command_and_is_counted(nodes):
     node = nodes.no_replica
     assert ask(node.resp, read_of(129))[2] == (b"-TOOLARGE the response would have more than "
@@ -119,7 +117,6 @@ def test_the_error_beyond_the_limit_names_the_paging_command_and_is_counted(node
     assert b"more than 15 MiB" in ask(node.resp, script)[2]
 
 
-@pytest.mark.no_tsan
 def test_a_slow_reader_gets_a_consistent_response_and_does_not_block_writes(nodes):
     expected = ask(nodes.judge, read_of(128))
     slow = request(nodes.follower.resp, read_of(128))
@@ -138,7 +135,6 @@ def test_a_read_waits_for_the_memory_of_a_client_that_has_stopped_reading(nodes,
         summary(stuck)
 
 
-@pytest.mark.no_tsan
 def test_keys_can_list_more_than_fits_into_a_frame(nodes):
     client = client_of(nodes.follower)
     keys = [b"{b}long%04000d" % n for n in range(4_400)]
@@ -160,7 +156,6 @@ def test_a_transaction_can_watch_and_set_more_keys_than_one_batch_has(nodes):
     assert ask(nodes.follower.resp, watch, change, "MULTI", change, "EXEC")[2].endswith(b"*-1\r\n")
 
 
-@pytest.mark.no_tsan
 def test_an_oversized_request_gets_its_error(nodes):
     huge = ("HSET", "{b}huge", "f", bytes(40 * MIB))
     lines = ask(nodes.leader.resp, "MULTI", "SET {b}huge 1", huge, "EXEC", "EXISTS {b}huge")[2]

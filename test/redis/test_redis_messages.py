@@ -199,7 +199,6 @@ def test_a_script_or_a_transaction_publishes_only_in_the_partition_of_the_channe
     link.close()
 
 
-@pytest.mark.no_tsan
 def test_a_large_write_disconnects_no_subscriber(shared):
     links = [Link(node, "subscribe {big}") for node in shared.running()]
     client = redis.Redis(port=shared.running()[0].resp)
@@ -214,7 +213,6 @@ def test_a_large_write_disconnects_no_subscriber(shared):
         link.close()
 
 
-@pytest.mark.no_tsan
 def test_a_subscriber_that_does_not_read_is_disconnected(shared):
     slow = Link(shared.nodes[1], "subscribe flood")
     sender = redis.Redis(port=shared.nodes[1].resp, socket_timeout=60)

@@ -258,7 +258,6 @@ FROM z;""")
 
 
 @pytest.mark.parametrize("connector", ["stream", "hash"])
-@pytest.mark.no_tsan
 def test_rows_replayed_from_a_checkpoint_keep_their_original_columns(
         tmp_path, cluster, client, connector):
     """A restart writes these rows again, even if the script has other columns by then."""
