@@ -232,6 +232,13 @@ def test_an_omitted_column_is_none_whether_or_not_the_steps_are_fused(tmp_path):
             assert seen == [{"text": "{'k': None, 'v': 2, 'at': None}"}]
 
 
+def test_a_misspelt_column_fails_the_job_whether_or_not_the_steps_are_fused(tmp_path):
+    misspelt = source(streams.Job("misspelt"), tmp_path, "a", [1]).map(lambda row: {"w": 2})
+    for given, error in (misspelt, "KeyError: 'v'"), (misspelt.filter("true"), "no field 'w'"):
+        with pytest.raises(streams.JobFailed, match=error):
+            given.map(lambda row: {"v": row["v"]}, {"v": int}).collect(program=BINARY)
+
+
 def test_a_key_that_is_not_a_string_needs_a_declared_type(tmp_path):
     stream = source(streams.Job("keys"), tmp_path, "a", [1, 4])
 

@@ -265,10 +265,13 @@ class _Script:
             depth += code.step == "flat_map"
             if code.step in ("map", "flat_map") and number + 1 < len(codes):
                 # An omitted column is None in the next step, as it is if the steps are not fused.
+                # If the row has an unknown key, that would hide a misspelt column.
+                empty = dict.fromkeys(columns[number])
                 body += ["    " * depth + line for line in (
                     "row = _step_copy(row)",
-                    f"if isinstance(row, dict) and len(row) < {len(columns[number])}:",
-                    f"    row = dict({dict.fromkeys(columns[number])!r}, **row)")]
+                    f"if isinstance(row, dict) and len(row) < {len(empty)} "
+                    f"and row.keys() < {empty!r}.keys():",
+                    f"    row = dict({empty!r}, **row)")]
         body.append("    " * depth + ("yield dict.copy(row)" if is_list else "return row"))
         name = f"_step_{last.number}"
         self.statements.append(self._job._function(
