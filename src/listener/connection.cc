@@ -111,9 +111,12 @@ namespace {
 constexpr int kRequestsAtOnce = 32;
 // Most clients read the error for an oversized request only after they have sent all of it.
 constexpr size_t kLingerBytesMax = 512 * 1024 * 1024;
+// The timeout restarts each time that this many more bytes have arrived. So an upload over a slow
+// link can finish, but a trickle cannot keep the connection open.
+constexpr size_t kLingerProgressBytes = 128 * 1024;
+constexpr Duration kLingerTimeout = Duration::seconds(2);
 // A client that has not logged in must read its responses when they reach this size.
 constexpr size_t kMeteredOutputBytesMax = 16 * 1024;
-constexpr Duration kLingerTimeout = Duration::seconds(2);
 
 }  // namespace
 
@@ -360,6 +363,9 @@ void Connection::on_read(const IoError& error, size_t size) {
   } else if (is_open()) {
     on_input_end();
   } else if (phase_ == Phase::kLingering) {
+    if (lingered_bytes_ % kLingerProgressBytes + size >= kLingerProgressBytes) {
+      deadline_ = all_->now() + kLingerTimeout;
+    }
     lingered_bytes_ += size;
     if (error || lingered_bytes_ > kLingerBytesMax) {
       close();

@@ -281,6 +281,24 @@ TEST_F(RespServer, a_protocol_error_gets_a_reply_and_closes_the_connection) {
   EXPECT_EQ(server_->connections(), 0u);
 }
 
+TEST_F(RespServer, an_upload_extends_the_lingering_close_but_a_trickle_does_not) {
+  TestPeer upload(loop_, *server_);
+  TestPeer trickle(loop_, *server_);
+  upload.say("*1\r\n:1\r\n");
+  trickle.say("*1\r\n:1\r\n");
+  for (int second = 1; second <= 10; ++second) {
+    upload.say(std::string(200'000, 'x'));
+    trickle.say("x");
+    clock_.advance(Duration::seconds(1));
+    sweep();
+    ASSERT_FALSE(upload.wire().closed);
+    ASSERT_EQ(trickle.wire().closed, second >= 2);
+  }
+  clock_.advance(Duration::seconds(1));
+  sweep();
+  EXPECT_TRUE(upload.wire().closed);
+}
+
 TEST_F(RespServer, a_request_over_the_bound_is_refused) {
   TestPeer peer(loop_, *server_);
   const std::string longest(99'900, 'x');
