@@ -126,7 +126,10 @@ def configure(folder, duckdb, turn):
         return
     say(f"configuring {folder.relative_to(ROOT)}")
     stamp.unlink(missing_ok=True)
-    quietly(["cmake", "--preset", folder.name, f"-DQUORATE_DUCKDB={duckdb}"], turn)
+    command = ["cmake", "--preset", folder.name, f"-DQUORATE_DUCKDB={duckdb}"]
+    # If the compiler has changed, CMake forgets all other variables, including the sanitizer.
+    if any("cache to be deleted" in line for line in quietly(command, turn)):
+        quietly(command, turn)
     stamp.write_text(wanted)
 
 
