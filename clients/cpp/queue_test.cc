@@ -2,6 +2,8 @@
 // Tests of the queue client against real nodes that are stopped and restarted.
 #include "quorate/queue.h"
 
+#include <unistd.h>
+
 #include <chrono>
 #include <functional>
 #include <set>
@@ -50,7 +52,8 @@ TEST_F(ClusterTest, the_queue_client_encodes_commands_and_decodes_their_replies)
 
 // Runs `start` on the client's I/O thread, so that the calls that it starts are batched.
 Task<> start_together(Client& client, std::function<void()> start) {
-  for (const auto caller = std::this_thread::get_id(); std::this_thread::get_id() == caller;) {
+  // Clang assumes that std::this_thread::get_id() is constant, even across a co_await.
+  for (const pid_t caller = gettid(); gettid() == caller;) {
     (void)co_await client.get("any");
   }
   start();
