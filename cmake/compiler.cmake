@@ -52,8 +52,9 @@ elseif(QUORATE_SANITIZE STREQUAL "fuzzer")
                       -fprofile-instr-generate -fcoverage-mapping)
   add_link_options(-fsanitize=address,undefined -fprofile-instr-generate)
 elseif(QUORATE_SANITIZE STREQUAL "thread")
-  # The thread sanitizer does not support Asio's memory fences, but Asio also uses locks.
-  add_compile_options(-fsanitize=thread -Wno-tsan)
+  # The preset uses Clang, whose runtime triples the memory of a program. That of GCC 12 multiplies
+  # it by five, and is slower. Clang 16 does not define the macro itself.
+  add_compile_options(-fsanitize=thread -D__SANITIZE_THREAD__)
   add_link_options(-fsanitize=thread)
 endif()
 if(QUORATE_HARDEN)

@@ -78,7 +78,7 @@ def sanitizer_reports():
     with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
         patch.setenv("ASAN_OPTIONS", f"log_path={folder}/a:{ASAN_OPTIONS}")
         patch.setenv("UBSAN_OPTIONS", f"log_path={folder}/u:abort_on_error=1")
-        patch.setenv("TSAN_OPTIONS", f"log_path={folder}/t")
+        patch.setenv("TSAN_OPTIONS", f"log_path={folder}/t", prepend=":")
         yield
         logs = [path.read_text(errors="replace") for path in pathlib.Path(folder).iterdir()]
         if reports := [log for log in logs if "SUMMARY: " in log]:
