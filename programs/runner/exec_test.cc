@@ -117,6 +117,29 @@ TEST(process_execution, captures_all_output_and_the_exit_code_of_a_process) {
   EXPECT_EQ(report.message, "exit code 3");
 }
 
+TEST(process_execution, a_delay_in_the_runner_does_not_shorten_the_duration_of_a_process) {
+  const SignalDescriptors signals;
+  ProcessPoolOptions options;
+  options.environment = inherited_environment();
+  options.signals = &signals;
+  // The process exits while the runner is busy with the output of another one.
+  options.on_output = [](uint32_t, StdStreamKind, std::string_view) { usleep(300'000); };
+  TestProcessSpec sleeper = shell("sleep 0.1");
+  sleeper.id = sleeper.slot = 2;
+  std::optional<Duration> duration;
+  ProcessPool pool(options, [&](const ProcessEvent& event) {
+    if (event.type == ProcessEvent::Type::kResult && event.process == sleeper.id) {
+      duration = event.report.duration;
+    }
+  });
+  pool.start(shell("echo output"));
+  pool.start(sleeper);
+  while (!duration) {
+    pool.turn(Instant::never());
+  }
+  EXPECT_GE(duration->millis(), 100);
+}
+
 TEST(process_execution, a_child_process_receives_the_given_input_on_stdin) {
   TestProcessSpec process = shell("wc -c");
   process.command.input = std::string(100'000, 'x');

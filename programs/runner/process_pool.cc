@@ -103,11 +103,13 @@ Result<std::unique_ptr<ProcessMonitor>> ProcessPool::start_monitored(
     const TestProcessSpec& process) const {
   ChildOptions options = child_options(process.command);
   const std::string report_path = options_.folder + "/" + std::to_string(process.id) + ".json";
+  // Read the clock first, because the child may run for a while before its parent is scheduled.
+  const Instant began = now();
   if (process.kind == ProcessKind::kSuite) {
     if (process.command.adapter == kPytestAdapter.name) {
       observe_pytest(options.environment, options_.folder, report_path);
     }
-    return ExternalToolMonitor::start(std::move(options), process, report_path, on_event_, now());
+    return ExternalToolMonitor::start(std::move(options), process, report_path, on_event_, began);
   }
   if (process.kind == ProcessKind::kGtest) {
     options.words = GtestMonitor::words_of(process, report_path);
@@ -118,9 +120,9 @@ Result<std::unique_ptr<ProcessMonitor>> ProcessPool::start_monitored(
   std::unique_ptr<ProcessMonitor> monitor;
   if (process.kind == ProcessKind::kGtest) {
     monitor =
-        std::make_unique<GtestMonitor>(std::move(*child), on_event_, process, report_path, now());
+        std::make_unique<GtestMonitor>(std::move(*child), on_event_, process, report_path, began);
   } else {
-    monitor = std::make_unique<SingleTestMonitor>(std::move(*child), on_event_, process, now());
+    monitor = std::make_unique<SingleTestMonitor>(std::move(*child), on_event_, process, began);
   }
   return monitor;
 }
@@ -174,19 +176,19 @@ void ProcessPool::turn(Instant until) {
     until = std::min(until, slot.ending ? slot.reads_until : slot.monitor->limit());
   }
   wait(until);
-  const Instant time = now();
   for (auto& [process, monitor] : kept_) {
     // This process has exited, but its background children, such as a fixture's server, live on.
     // Keep reading their output, or they would block on a full pipe.
-    (void)monitor->read(time);
+    (void)monitor->read(now());
   }
   for (auto at = slots_.begin(); at != slots_.end();) {
     ProcessSlot& slot = at->second;
-    if (!supervise(slot, time)) {
+    if (!supervise(slot, now())) {
       ++at;
       continue;
     }
-    slot.monitor->end(*slot.ending, time);
+    // Read the clock again, because the process may have exited since the last reading.
+    slot.monitor->end(*slot.ending, now());
     if (options_.ends_daemons && slot.pytest != nullptr) {
       slot.monitor->child().signal(SIGKILL);
     }
