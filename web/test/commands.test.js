@@ -132,6 +132,11 @@ test('the commands that the console shows for users and tokens work in a shell',
 })
 
 test('the command in the footer prints the data of its view', async () => {
+  // Delay Preact's effects, as a busy machine does. The command must still appear with its view.
+  await page.addInitScript(() => {
+    const original = setTimeout
+    window.setTimeout = (callback, millis = 250) => original(callback, millis)
+  })
   await send('/v1/queues/jobs/produce', { messages: [{ body: 'one' }] })
   const views = {
     '/ui/keys': '', '/ui/locks': '', '/ui/queues': 'jobs', '/ui/queues/jobs': '1 waiting', '/ui/cache': '', '/ui/runs': 'nightly',

@@ -3,7 +3,7 @@
 // command that prints the same data.
 import { computed, signal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'
-import { useEffect } from 'preact/hooks'
+import { useEffect, useLayoutEffect } from 'preact/hooks'
 import { quoted, text, type Quantity } from '../format'
 import { connected } from '../live'
 import { outdated } from './fetched'
@@ -29,7 +29,8 @@ export interface PageProps {
 
 export function Page({ title, name, aside, sentence, command: shown, children }: PageProps) {
   const heading = name ?? (typeof title === 'string' ? title : '')
-  useEffect(() => {
+  // useEffect runs after the paint, so the bar would briefly show the command of the previous view.
+  useLayoutEffect(() => {
     command.value = shown
   }, [shown])
   useEffect(() => {
