@@ -226,9 +226,11 @@ def test_a_slow_watch_client_gets_every_event_when_it_resumes_reading(shared):
     url = f"http://127.0.0.1:{node.http}/v1/kv:watch?prefix=%7Bslow%7D"
     with urllib.request.urlopen(url, timeout=60) as lines:
         writer = redis.Redis(port=node.resp, socket_timeout=60)
-        keys = [f"{{slow}}{number}" for number in range(30)]
-        for key in keys:  # more than the sockets can buffer
-            writer.set(key, "x" * 300_000)
+        # These are more bytes than the sockets can buffer. The history keeps only the last 16 large
+        # writes, and a watch that falls further behind ends with "compacted".
+        keys = [f"{{slow}}{number}" for number in range(15)]
+        for key in keys:
+            writer.set(key, "x" * 1_000_000)
         pushes = (event[2] for event in iter(link.read, None) if event[0] == "put")
         events = (event["key"] for event in map(json.loads, lines) if event["type"] == "put")
         assert [(next(pushes), next(events)) for _ in keys] == list(zip(keys, keys))
