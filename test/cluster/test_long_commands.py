@@ -8,9 +8,11 @@ import re
 import select
 import shlex
 import shutil
+import signal
 import socket
 import struct
 import subprocess
+import threading
 import time
 
 import httpx
@@ -25,7 +27,7 @@ ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
 # Long enough for a node to report the command, and for the test to react.
 SECONDS = 1.2
 MEMBERS = 500
-# A union of about 6,100 copies exceeds the budget, which a fast machine uses up in one second.
+# A union of about 6,100 copies exceeds the budget, which a fast machine uses up in half a second.
 COPIES_MAX = 5_800
 STARTED = " long_command group=1 command=zunionstore "
 ENDED = " long_command_ended group=1 command=zunionstore "
@@ -43,7 +45,8 @@ def client_of(node):
 
 
 def long_command(node, seconds=SECONDS, target="union"):
-    """Stores a sorted set, and returns a write that takes about this much processor time."""
+    """Stores a sorted set, and returns a write that takes about this much processor time, or as
+    much as its budget allows. A test that waits for its report must use throttled()."""
     client = client_of(node)
     client.zadd("z", {f"member-{number}": number for number in range(MEMBERS)})
     copies, took = 1, 0
@@ -62,6 +65,27 @@ def long_command(node, seconds=SECONDS, target="union"):
 def processor_seconds(node):
     with open(f"/proc/{node.process.pid}/schedstat", encoding="ascii") as file:
         return int(file.read().split()[0]) / 1e9
+
+
+@contextlib.contextmanager
+def throttled(*nodes):
+    """Lets the nodes run a fifth of the time, so that a command is long on a fast machine too."""
+    done = threading.Event()
+
+    def throttle():
+        while not done.is_set():
+            for number, seconds in (signal.SIGSTOP, 0.02), (signal.SIGCONT, 0.005):
+                for node in nodes:
+                    node.process.send_signal(number)
+                time.sleep(seconds)
+
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        running = pool.submit(throttle)
+        try:
+            yield
+        finally:
+            done.set()
+            running.result()
 
 
 @contextlib.contextmanager
@@ -92,7 +116,7 @@ def cluster_status(node):
 def test_a_long_command_is_reported_with_its_client(three):
     own, other = three.followers()
     before = links_down(own)
-    with sent(own, long_command(own, 2 * SECONDS)) as address:
+    with sent(own, long_command(own, 2 * SECONDS)) as address, throttled(*three.running()):
         wait_for_line(three, own, STARTED)
         assert re.search(rf'^quorate_node_long_command_ms{{group="1",command="zunionstore",'
                          rf'client="{address}",user=""}} \d{{3,}}$', metrics_of(own), re.M)
@@ -100,7 +124,7 @@ def test_a_long_command_is_reported_with_its_client(three):
         named = re.compile(rf"Node {own.number} has been running 'zunionstore' in group 1 for "
                            rf"\d+ ms, for the client {address}")
         three.wait(lambda: "" if named.search(cluster_status(other)) else "it is not in the status")
-        wait_for_line(three, own, ENDED)
+    wait_for_line(three, own, ENDED)
     three.wait(lambda: "still shown" if "long_command_ms" in metrics_of(own) else "")
     assert links_down(own) == before, "a long command must not break the links between nodes"
 
@@ -123,20 +147,13 @@ def test_status_and_metrics_report_the_cause_of_a_write_stall(three):
 
 @pytest.mark.soak
 def test_a_slow_http_command_is_logged_with_its_client_address(directory):
-    def look():
-        # The node runs only a third of the time, so the command is long on a fast machine too.
-        node.resume()
-        time.sleep(0.05)
-        node.pause()
-        return "" if " long_command " in node.log_text() else "no command is long"
-
     members = (word for number in range(500_000) for word in (number * 7_919 % 100_003, number))
     body = b"".join(redis.Connection().pack_command("ZADD", "z", *members))
     head = b"POST /v1/kv:commands HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n"
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
-        with sent(node, head % len(body) + body, node.http) as address:
-            cluster.wait(look)
+        with sent(node, head % len(body) + body, node.http) as address, throttled(node):
+            wait_for_line(cluster, node, " long_command ")
         assert f" client={address} " in node.log_text()
 
 
@@ -443,10 +460,12 @@ def test_a_node_is_not_ready_after_a_read_has_timed_out(directory):
                 with pytest.raises(redis.ResponseError):
                     client_of(node).eval("while true do end", 0)
             stack.enter_context(sent(node, long_command(node, 2 * SECONDS)))
-            wait_for_line(cluster, node, STARTED)
-            stack.enter_context(sent(node, request, node.http if b"HTTP" in request else node.resp))
-            for _ in range(5):  # on another I/O thread, a request may overtake the read
-                assert node.status()["ready"]
+            with throttled(node):
+                wait_for_line(cluster, node, STARTED)
+                port = node.http if b"HTTP" in request else node.resp
+                stack.enter_context(sent(node, request, port))
+                for _ in range(5):  # on another I/O thread, a request may overtake the read
+                    assert node.status()["ready"]
             node.pause()
         time.sleep(10.5)
         for cluster in clusters:
@@ -555,7 +574,7 @@ def test_no_request_fails_on_a_ready_node_while_long_writes_saturate_it(three, c
 def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
-        with sent(node, long_command(node)):
+        with sent(node, long_command(node)), throttled(node):
             wait_for_line(cluster, node, STARTED)
             node.kill()
         length = len(node.log_text())
@@ -592,8 +611,9 @@ def crash_twice(cluster, nodes):
     lengths = [len(node.log_text()) for node in nodes]
     with sent(first, command):
         for _ in range(2):
-            for node, length in zip(nodes, lengths):
-                wait_for_line(cluster, node, STARTED, length)
+            with throttled(*cluster.running()):
+                for node, length in zip(nodes, lengths):
+                    wait_for_line(cluster, node, STARTED, length)
             for node in nodes:
                 node.kill()
             lengths = [len(node.log_text()) for node in nodes]
@@ -678,6 +698,8 @@ def test_a_restart_retries_the_command_that_halted_a_group(directory, keep):
         assert "cannot be skipped" not in node.log_text()
         length = len(node.log_text())
         restart([node])
+        with throttled(node):
+            wait_for_line(cluster, node, STARTED, length)
         wait_for_line(cluster, node, ENDED, length)
         cluster.wait_healthy()
         assert client_of(node).zcard("union") == MEMBERS
