@@ -22,6 +22,7 @@ class Gateway:
         self.is_away = False
         self.finishes_before_stop = False  # a job reads its last row just as it is told to stop
         self.session = 1
+        self.session_lock = threading.Lock()  # no session opens while a test holds it
         gateway = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -110,7 +111,8 @@ class Gateway:
             return 200, {"properties": {"rest.port": str(self.server.server_address[1]),
                                         "execution.checkpointing.dir": "file:///state"}}
         if (method, path) == ("POST", "/v1/sessions"):
-            self.settings = body["properties"] or self.settings
+            with self.session_lock:
+                self.settings = body["properties"] or self.settings
             return 200, {"sessionHandle": f"session-{self.session}"}
         if not path.startswith(session):
             return 500, {"errors": ["Internal server error.", "Session does not exist."]}

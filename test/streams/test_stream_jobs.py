@@ -251,11 +251,16 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         wait_until(lambda: flink.jobs[-1][2] == "FINISHED")
 
         # Soon after the cancellation, the cluster's job is replaced or removed.
-        for commands in (["cancel"], ["cancel", "remove"]):
+        start_over()
+        wait_until(lambda: status(cluster, "pages").get("checkpoint"))
+        assert quorate(cluster, "cancel", "pages").returncode == 0
+        with flink.session_lock:  # otherwise, the new job may cancel the old run first
             start_over()
-            wait_until(lambda: status(cluster, "pages").get("checkpoint"))
-            for command in commands:
-                assert quorate(cluster, command, "pages").returncode == 0
+            wait_until(lambda: flink.jobs[2][2] == "FINISHED")
+        wait_until(lambda: status(cluster, "pages").get("checkpoint"))
+        assert quorate(cluster, "cancel", "pages").returncode == 0
+        assert quorate(cluster, "remove", "pages").returncode == 0
+        wait_until(lambda: flink.jobs[3][2] == "FINISHED")
         start_over()
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
         wait_until(lambda: [job[2] for job in flink.jobs[2:]] == ["FINISHED"] * 2 + ["RUNNING"])
