@@ -364,6 +364,9 @@ def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
 
     # Podman creates its bridge and firewall rules in this namespace, and not on the host.
     with Network(1) as network, inside(network.namespace(1)), contextlib.ExitStack() as stack:
+        # The bridge's MAC address can change when a container joins. Unless the change is
+        # announced, the earlier containers lose their DNS server until their ARP entries expire.
+        pathlib.Path("/proc/sys/net/ipv4/conf/all/arp_notify").write_text("1")
         stack.callback(stack.enter_context(subprocess.Popen(
             [*podman.command, "system", "service", "--time=0", socket])).terminate)
         eventually(lambda: run(*compose, "ps"))
