@@ -182,6 +182,7 @@ def test_a_request_that_a_node_received_before_it_died_has_an_unknown_outcome():
 def test_reads_may_have_bounded_staleness(shared):
     with connect(shared, consistency="bounded", bound=5) as db:
         db.put("bounded", "v")
+        time.sleep(5)  # a read may miss a write that is younger than the bound
         assert db.get("bounded").text == "v"
         assert [item.key for item in db.scan("bounded")] == [b"bounded"]
     for wrong in ({"consistency": "bounded"}, {"bound": 5}, {"consistency": "stale"}):
